@@ -137,11 +137,14 @@ impl Driver<'_> {
             },
             _ => 0,
         };
+        self.note_confirmation(&input);
+        self.run("Step", Command::Step(input), batches);
+    }
+
+    fn run(&mut self, name: &'static str, command: Command, batches: usize) {
         let mut output = Output::default();
         self.reach.guards.extend(self.replica.guards());
-        self.reach.commands.insert("Step");
-        self.note_confirmation(&input);
-        let command = Command::Step(input);
+        self.reach.commands.insert(name);
         self.guards.before(&self.replica, &command);
         self.replica.handle(self.now, command, &mut output);
         self.guards.after(&self.replica, &output);
@@ -203,7 +206,19 @@ impl Driver<'_> {
         let id = RequestId(self.life.facts.last_request + 1);
         self.life.facts.last_request = id.0;
         self.life.unanswered.insert(id, quorate_rpc::api_of(&request));
-        self.step(Input::Request { id, via: making::via(source), request });
+        let via = making::via(source);
+        match request {
+            Request::Fetch(request) if self.is_extended && source.flag() => {
+                if source.flag() {
+                    self.life.offers.insert(id);
+                    self.run("OfferStream", Command::OfferStream { id, via, request }, 0);
+                } else {
+                    self.life.unanswered.remove(&id);
+                    self.run("Acknowledge", Command::Acknowledge(request), 0);
+                }
+            }
+            request => self.step(Input::Request { id, via, request }),
+        }
     }
 
     /// The state machine has a snapshot of what is committed, up to the end of a batch.
@@ -274,7 +289,12 @@ impl Driver<'_> {
             _ => {}
         }
         let response = response.and_then(|response| self.check_divergence(response));
-        self.step(Input::Response { id: sent.id, response });
+        let mut id = sent.id;
+        if self.is_extended && matches!(sent.request, Request::Fetch(_)) && source.below(4) == 1 {
+            id = id.in_stream();
+            self.life.sent.insert(at, sent);
+        }
+        self.step(Input::Response { id, response });
     }
 
     /// As the driver does: a log is cut between batches.

@@ -10,7 +10,9 @@ use bytes::Bytes;
 
 use crate::config::Recovered;
 use crate::ids::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch};
-use crate::io::{CorrelationId, Input, Output};
+use crate::io::{CorrelationId, Input, Output, RequestId};
+use crate::message::{FetchRequest, Request, Via};
+use crate::outbox::Context;
 use crate::read::ReadTicket;
 use crate::repair::Loss;
 use crate::replica::{Replica, StartError};
@@ -22,12 +24,26 @@ use crate::transfer::TransferError;
 pub enum Command {
     Step(Input),
     BeginRead,
-    ReadIndex { epoch: Epoch, index: Offset },
-    BeginTransfer { to: NodeId, timeout: Duration },
+    ReadIndex {
+        epoch: Epoch,
+        index: Offset,
+    },
+    BeginTransfer {
+        to: NodeId,
+        timeout: Duration,
+    },
     FetchProgress(CorrelationId),
     ForgetSnapshot(OffsetAndEpoch),
     LastBatch(Option<Bytes>),
     Restart(Box<Recovered>, Option<Loss>),
+    /// A Fetch whose sender offers a stream. Any number of pushes can precede its response.
+    OfferStream {
+        id: RequestId,
+        via: Via,
+        request: FetchRequest,
+    },
+    /// An acknowledgement in a stream. It gets no response.
+    Acknowledge(FetchRequest),
 }
 
 /// The immediate result of a [`Command`]. All later effects are in the [`Output`].
@@ -48,6 +64,15 @@ impl Replica {
     pub fn handle(&mut self, now: Instant, command: Command, output: &mut Output) -> Reply {
         match command {
             Command::Step(input) => self.step(now, input, output),
+            Command::OfferStream { id, via, request } => {
+                let cx = &mut Context { offers_stream: true, ..Context::new(now, output) };
+                self.dispatch(cx, Input::Request { id, via, request: Request::Fetch(request) });
+            }
+            Command::Acknowledge(request) => {
+                let cx = &mut Context::new(now, output);
+                self.on_acknowledgement(cx, request);
+                self.finish(cx, false);
+            }
             Command::BeginRead => return self.start_read(),
             Command::ReadIndex { epoch, index } => return self.note_read_index(epoch, index),
             Command::BeginTransfer { to, timeout } => {

@@ -102,7 +102,7 @@ impl Replica {
 
     /// Whether an active guard passes `test`.
     #[inline(always)]
-    fn has_guard(&self, test: impl Fn(Guard) -> bool) -> bool {
+    pub(crate) fn has_guard(&self, test: impl Fn(Guard) -> bool) -> bool {
         test(Guard::StorageFailed) && self.storage_failed
             || test(Guard::IntegrityFault) && self.integrity_fault.is_some()
             || self.repair.as_ref().is_some_and(|repair| test(Guard::Repair(repair.loss)))

@@ -51,6 +51,7 @@ mod rng;
 mod role;
 mod rpc;
 mod start;
+mod stream;
 mod timeout;
 pub mod transfer;
 mod turns;

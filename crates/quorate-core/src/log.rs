@@ -98,6 +98,10 @@ impl Log {
         self.durable_end
     }
 
+    pub(crate) fn durable_end_and_epoch(&self) -> OffsetAndEpoch {
+        OffsetAndEpoch::new(self.durable_end, self.epoch_before(self.durable_end))
+    }
+
     pub(crate) fn generation(&self) -> u64 {
         self.generation
     }

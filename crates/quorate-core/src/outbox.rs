@@ -6,6 +6,7 @@
 //! |---|---|---|
 //! | Any message with an epoch | The election state | [`Outbox::respond`], [`Outbox::request`] |
 //! | A Fetch request | All writes so far, since it acknowledges the log | `Outbox::request` |
+//! | An acknowledgement in a stream | Nothing: it names the durable end | `stream/follower.rs` |
 //! | Records in a Fetch response | The election state, **not** the log | `Outbox::respond` |
 //! | The leader's own count towards the high watermark | Its log | `Log::durable_end` |
 //!
@@ -21,6 +22,7 @@ use crate::ids::{Instant, NodeId};
 use crate::io::{CorrelationId, Destination, Message, Output, RequestId, Timeout, Write, WriteId};
 use crate::message::{LogRange, Request, Response};
 use crate::repair::PROBE_OFFSET;
+use crate::stream::Acknowledged;
 
 /// The current time and the accumulated output of one `Replica::step`.
 pub(crate) struct Context<'a> {
@@ -28,6 +30,14 @@ pub(crate) struct Context<'a> {
     pub(crate) output: &'a mut Output,
     /// The index in `output.writes` of this step's election state write, if any.
     pub(crate) election_write: Option<usize>,
+    /// The input is a Fetch that may become a stream (`stream.rs`).
+    pub(crate) offers_stream: bool,
+}
+
+impl Context<'_> {
+    pub(crate) fn new(now: Instant, output: &mut Output) -> Context<'_> {
+        Context { now, output, election_write: None, offers_stream: false }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
@@ -58,6 +68,8 @@ enum Slot {
         kind: RequestKind,
         timeout: Duration,
         sent: Option<Instant>,
+        /// Set once a push has arrived. `sent` is then the time of the last push.
+        stream: Option<Acknowledged>,
     },
     BackingOff {
         until: Instant,
@@ -74,6 +86,7 @@ pub(crate) struct Completed {
     pub(crate) kind: RequestKind,
     /// When the request was sent. `None` if it was still held for a write.
     pub(crate) sent: Option<Instant>,
+    pub(crate) stream: Option<Acknowledged>,
 }
 
 /// The kind of an outgoing request, which selects the handler for its response.
@@ -130,8 +143,8 @@ impl Hash for Outbox {
         for (to, slot) in slots {
             to.hash(state);
             match slot {
-                Slot::Awaiting { id: _, kind, timeout: _, sent } => {
-                    (0, kind, sent.is_some()).hash(state)
+                Slot::Awaiting { id: _, kind, timeout: _, sent, stream } => {
+                    (0, kind, sent.is_some(), stream).hash(state)
                 }
                 Slot::BackingOff { until: _ } => 1.hash(state),
                 Slot::Pausing { until: _ } => 2.hash(state),
@@ -213,7 +226,7 @@ impl Outbox {
         };
         self.last_correlation += 1;
         let id = CorrelationId(self.last_correlation);
-        self.slots.insert(to.id, Slot::Awaiting { id, kind, timeout, sent: None });
+        self.slots.insert(to.id, Slot::Awaiting { id, kind, timeout, sent: None, stream: None });
         self.send_after(cx, after, Message::Request { to, id, request });
     }
 
@@ -299,13 +312,35 @@ impl Outbox {
     /// Removes and returns the request with this id, unless it has timed out or was dropped.
     pub(crate) fn take(&mut self, completed: CorrelationId) -> Option<Completed> {
         let completed = self.slots.iter().find_map(|(to, slot)| match slot {
-            Slot::Awaiting { id, kind, sent, .. } if *id == completed => {
-                Some(Completed { by: *to, kind: *kind, sent: *sent })
+            Slot::Awaiting { id, kind, sent, stream, .. } if *id == completed => {
+                Some(Completed { by: *to, kind: *kind, sent: *sent, stream: *stream })
             }
             _ => None,
         })?;
         self.slots.remove(&completed.by);
         Some(completed)
+    }
+
+    /// Awaits the next message of a Fetch that was [taken](Outbox::take) for a push.
+    pub(crate) fn keep_open(
+        &mut self,
+        now: Instant,
+        (to, id): (NodeId, CorrelationId),
+        timeout: Duration,
+        stream: Acknowledged,
+    ) {
+        let (kind, sent, stream) = (RequestKind::Fetch, Some(now), Some(stream));
+        self.slots.insert(to, Slot::Awaiting { id, kind, timeout, sent, stream });
+    }
+
+    /// The Fetch that this leader keeps open.
+    pub(crate) fn stream(&mut self, leader: NodeId) -> Option<(CorrelationId, &mut Acknowledged)> {
+        match self.slots.get_mut(&leader)? {
+            Slot::Awaiting { id, kind: RequestKind::Fetch, stream, .. } => {
+                Some((*id, stream.as_mut()?))
+            }
+            _ => None,
+        }
     }
 
     pub(crate) fn awaits(&self, id: CorrelationId) -> bool {

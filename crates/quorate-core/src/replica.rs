@@ -331,7 +331,7 @@ impl Replica {
             config,
         };
         replica.list_change = replica.find_list_change(recovered.election.as_ref(), last_change);
-        let mut cx = Context { now, output, election_write: None };
+        let mut cx = Context::new(now, output);
         replica.resume(&mut cx, recovered.election);
         replica.persist_election(&mut cx);
         replica.finish(&mut cx, false);
@@ -448,8 +448,11 @@ impl Replica {
 
     /// Processes one input and adds the resulting work to `output`. `now` must never decrease.
     pub fn step(&mut self, now: Instant, input: Input, output: &mut Output) {
-        let mut cx = Context { now, output, election_write: None };
-        let cx = &mut cx;
+        self.dispatch(&mut Context::new(now, output), input);
+    }
+
+    pub(crate) fn dispatch(&mut self, cx: &mut Context<'_>, input: Input) {
+        let now = cx.now;
         let is_tick = matches!(input, Input::Tick);
         match input {
             Input::Request { id, via, request } => match request {
@@ -504,7 +507,7 @@ impl Replica {
     }
 
     /// Ends a step: runs due timers, sends requests, announces the leader and sets the deadline.
-    fn finish(&mut self, cx: &mut Context<'_>, is_tick: bool) {
+    pub(crate) fn finish(&mut self, cx: &mut Context<'_>, is_tick: bool) {
         if self.repair.is_some() {
             self.check_repair(cx);
         }
@@ -513,6 +516,9 @@ impl Replica {
         }
         self.expire(cx, is_tick);
         self.send_requests(cx);
+        if matches!(&self.role, Role::Leader(leader) if !leader.streams.is_empty()) {
+            self.run_streams(cx);
+        }
         self.check_shutdown(cx);
         self.announce_leader(cx);
         cx.output.deadline = self.deadline(cx.now);

@@ -265,7 +265,7 @@ impl Replica {
     ///
     /// Differs from Kafka, where a leader that becomes Unattached leaves Fetch requests waiting.
     fn leave_leader(&mut self, cx: &mut Context<'_>, leader: Leader) {
-        for parked in leader.parked {
+        for parked in leader.parked.into_iter().chain(leader.streams.into_fetches()) {
             self.fail_parked_fetch(cx, &parked);
         }
         self.fail_change(cx, leader.change);

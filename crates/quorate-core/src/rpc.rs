@@ -21,6 +21,7 @@ use alloc::string::String;
 use core::time::Duration;
 
 pub(crate) use self::endpoint_probe::EndpointProbes;
+pub(crate) use self::fetch::{MAX_RECORD_BYTES, max_wait};
 use crate::guard::Permission;
 use crate::ids::{Endpoints, Epoch, Instant, NodeId, Offset, ReplicaKey};
 use crate::io::{CorrelationId, Destination, RequestId};
@@ -29,6 +30,7 @@ use crate::outbox::{Completed, Context, RequestKind};
 use crate::reasons::{CLAIMS_TO_LEAD, NAMED_AS_LEADER};
 use crate::replica::Replica;
 use crate::role::Role;
+use crate::stream::Acknowledged;
 
 /// What a Fetch response can change: epoch, leader, log end, log generation and high watermark.
 type Progress = (Epoch, Option<NodeId>, Offset, u64, Option<Offset>);
@@ -84,9 +86,13 @@ impl Replica {
         response: Result<Response<Received>, Unreachable>,
     ) {
         // Ignore the response if its request timed out or was sent in an earlier role.
-        let Some(Completed { by: from, kind, sent }) = self.outbox.take(id) else {
+        let open = id.open_fetch();
+        let Some(Completed { by: from, kind, sent, stream }) = self.outbox.take(open.unwrap_or(id))
+        else {
             return;
         };
+        let in_stream = open.is_some() || stream.is_some();
+        let mut stays_open = None;
         let before = self.progress();
         let may_be_held = !matches!(&self.role, Role::Follower(role) if !role.allows_long_poll());
         let handled = match self.screen_response(cx.now, (from, kind), response) {
@@ -113,6 +119,10 @@ impl Replica {
                         self.on_end_quorum_epoch_response(cx, from, &response)
                     }
                     (RequestKind::Fetch, Response::Fetch(response)) => {
+                        if in_stream && self.is_gap(&response) {
+                            return self.outbox.pause(from, cx.now + self.config.retry_backoff);
+                        }
+                        stays_open = open.filter(|_| response.error == ErrorCode::NONE);
                         self.on_fetch_response(cx, from, response)
                     }
                     (RequestKind::StaleFetch, Response::Fetch(_)) => return,
@@ -143,6 +153,7 @@ impl Replica {
         // Sample the round trip time, except where the leader may have delayed the response on
         // purpose, as for a long-polling Fetch. A snapshot chunk's time mostly reflects its size.
         let is_sample = match kind {
+            RequestKind::Fetch if in_stream => false,
             RequestKind::Fetch => !may_be_held || self.has_progressed(&before),
             RequestKind::FetchSnapshot | RequestKind::Join => false,
             _ => true,
@@ -161,6 +172,16 @@ impl Replica {
             let search_backoff =
                 if is_search { self.config.election_timeout / 10 } else { Duration::ZERO };
             self.outbox.back_off(from, cx.now + self.config.retry_backoff.max(search_backoff));
+        } else if let Some(id) = stays_open
+            && self.epoch == before.0
+            && self.offers_stream(from)
+        {
+            let offset = stream.map_or(before.2, |last| last.offset);
+            let stream = Acknowledged {
+                offset,
+                is_due: stream.is_none_or(|last| last.is_due) || self.progress() == before,
+            };
+            self.outbox.keep_open(cx.now, (from, id), self.config.request_timeout, stream);
         } else if kind == RequestKind::Fetch {
             let retry_at = sent.map_or(cx.now, |sent| sent + self.config.retry_backoff);
             let is_idle = retry_at > cx.now && self.progress() == before;

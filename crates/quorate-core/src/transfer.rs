@@ -156,6 +156,7 @@ impl Replica {
         for parked in leader.parked.iter_mut().filter(|it| it.request.replica.id == to) {
             parked.until = now;
         }
+        leader.streams.end(now, to);
         leader.transfer_failure = None;
         leader.transfer = Some(Transfer {
             target,

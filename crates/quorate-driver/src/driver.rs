@@ -40,14 +40,18 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::command::Command;
 use quorate_core::config::{Config, Recovered};
 use quorate_core::io::{
     CorrelationId, Event, Input, Message, Output, RequestId, StorageTrouble, Timeout, Write,
     WriteId,
 };
-use quorate_core::message::{FetchOutcome, Received, ReplicaDescription, Response, Unreachable};
+use quorate_core::message::{
+    FetchOutcome, Received, ReplicaDescription, Request, Response, Unreachable,
+};
 use quorate_core::repair::Loss;
 use quorate_core::{Epoch, Instant, NodeId, Offset, Replica, StartError};
+use quorate_rpc::stream::Mark;
 use quorate_storage::fs::FileSystem;
 use quorate_storage::{LogReader, StorageError};
 
@@ -306,12 +310,24 @@ impl<R: Replies> Driver<R> {
         id: CorrelationId,
         response: Result<Response<Received>, Unreachable>,
     ) {
+        // Reopening waits for an idle disk, which a busy stream never leaves.
+        let response = match id.open_fetch() {
+            Some(_) if self.wants_reopen() => Err(Unreachable::TimedOut),
+            _ => response,
+        };
         // A late response describes an earlier log, and the replica ignores it.
         let response = match response {
             Ok(response) if self.replica.awaits(id) => self.check_divergence(now, from, response),
             other => other,
         };
         self.step(now, Input::Response { id, response });
+    }
+
+    /// Whether a request is an acknowledgement or, if it is a Fetch, may offer a stream.
+    #[doc(hidden)]
+    pub fn uses_stream(&self, to: NodeId, id: CorrelationId) -> bool {
+        id.open_fetch().is_some()
+            || self.limits.pipelining && !self.wants_reopen() && self.replica.offers_stream(to)
     }
 
     /// Reports that more of a Fetch response has arrived. See [`Replica::on_fetch_progress`].
@@ -417,16 +433,35 @@ impl<R: Replies> Driver<R> {
     }
 
     fn step(&mut self, now: Instant, input: Input) {
-        let recorded = self.records_steps.then(|| input.clone());
+        self.step_marked(now, input, None);
+    }
+
+    fn step_marked(&mut self, now: Instant, input: Input, mark: Option<Mark>) {
+        let recorded = self.records_steps.then(|| (input.clone(), mark));
         let (messages, events) = (self.output.messages.len(), self.output.events.len());
-        self.replica.step(now, input, &mut self.output);
+        match (input, mark) {
+            (Input::Request { id, via, request: Request::Fetch(request) }, Some(mark)) => {
+                let command = match mark {
+                    Mark::Offer => Command::OfferStream { id, via, request },
+                    _ => Command::Acknowledge(request),
+                };
+                self.replica.handle(now, command, &mut self.output);
+            }
+            (input, _) => self.replica.step(now, input, &mut self.output),
+        }
         self.finish_step(now, recorded, messages, events);
         self.report_catch_up();
         self.unblock_service(now, events);
     }
 
     /// Queues the writes of a step. `messages` and `events` count the output of earlier steps.
-    fn finish_step(&mut self, now: Instant, input: Option<Input>, messages: usize, events: usize) {
+    fn finish_step(
+        &mut self,
+        now: Instant,
+        input: Option<(Input, Option<Mark>)>,
+        messages: usize,
+        events: usize,
+    ) {
         let recorded = self.records_steps.then(|| Output {
             writes: self.output.writes.clone(),
             snapshot_writes: self.output.snapshot_writes.clone(),
@@ -439,7 +474,8 @@ impl<R: Replies> Driver<R> {
         self.queue_snapshot_writes(now);
         if let Some(output) = recorded {
             let writes = self.actions.writes[writes..].to_vec();
-            self.actions.steps.push(Step { now, input, output, writes });
+            let (input, mark) = input.unzip();
+            self.actions.steps.push(Step { now, input, mark: mark.flatten(), output, writes });
         }
     }
 

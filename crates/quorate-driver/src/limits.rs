@@ -54,6 +54,8 @@ pub struct Limits {
     /// The delay of its state machine at which a leader looks for a successor. The check-quorum
     /// timeout replaces it if that is longer.
     pub apply_lag: Duration,
+    /// Whether to pipeline replication with voters that support it.
+    pub pipelining: bool,
 }
 
 impl Default for Limits {
@@ -78,6 +80,7 @@ impl Default for Limits {
             waiting_reads: 65_536,
             read_timeout: Duration::from_secs(5),
             apply_lag: Duration::from_secs(3),
+            pipelining: true,
         }
     }
 }

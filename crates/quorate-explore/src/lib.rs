@@ -28,7 +28,7 @@
 //!   only removes interleavings.
 //!
 //! `--bound guards` runs several small searches that add storage faults, partitions, edited voter
-//! lists, reads and leadership transfers.
+//! lists, reads, leadership transfers and pipelined replication.
 //!
 //! A transition depends only on the node and the event, so the core computes each pair once. States
 //! are stored as lists of interned ids.

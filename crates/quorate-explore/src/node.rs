@@ -23,7 +23,7 @@ use quorate_core::message::{
     ErrorCode, FetchOutcome, FetchResponse, LogRange, Received, Request, Response, Unreachable,
 };
 use quorate_core::read::ReadTicket;
-use quorate_core::reasons::LATE_FETCH;
+use quorate_core::reasons::{LATE_FETCH, LOWER_HIGH_WATERMARK};
 use quorate_core::repair::{Loss, PROBE_OFFSET};
 use quorate_core::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch, Replica, ReplicaKey};
 
@@ -53,6 +53,12 @@ pub(crate) fn quieten_the_core() {
 /// The request id of voter changes.
 const TOOL: RequestId = RequestId(u64::MAX);
 
+/// The slots of the messages in a stream, which no destination has. A late push belongs to a Fetch
+/// that its receiver no longer awaits.
+pub(crate) const ACKNOWLEDGEMENT: i32 = 100;
+pub(crate) const PUSH: i32 = 101;
+pub(crate) const LATE_PUSH: i32 = 102;
+
 /// The result of a request.
 pub(crate) type Answer = Result<Response<Received>, Unreachable>;
 
@@ -64,6 +70,8 @@ pub(crate) enum Happening<'a> {
         /// Whether the sender has abandoned the request.
         is_late: bool,
     },
+    /// An acknowledgement in a stream.
+    Acknowledgement(&'a Request),
     /// The response from this destination.
     Answer { slot: i32, answer: &'a Answer },
     /// The oldest pending write is durable.
@@ -86,7 +94,7 @@ pub(crate) enum Deed {
     /// Sends a request.
     Ask { slot: i32, to: u8, request: Request },
     /// Responds to the request with this sender and tag.
-    Reply { to: u8, tag: u8, answer: Answer },
+    Reply { to: u8, tag: u8, answer: Answer, is_push: bool },
 }
 
 /// A request awaiting a response. Tags distinguish requests from one sender.
@@ -314,15 +322,31 @@ impl Node {
                 node.open.push(Open { asker: *from, tag, vote, is_contested });
                 let id = RequestId(u64::from(*from) << 8 | u64::from(tag));
                 let via = cluster.via.clone();
-                let input = Input::Request { id, via, request: (*request).clone() };
-                node.step(input, cluster, batches, deeds)?;
+                let command = match (*request).clone() {
+                    Request::Fetch(request) if cluster.scenario.has_streams => {
+                        Command::OfferStream { id, via, request }
+                    }
+                    request => Command::Step(Input::Request { id, via, request }),
+                };
+                node.handle(command, cluster, batches, deeds)?;
                 // A stale request can legitimately look invalid.
                 node.odd = node.odd.filter(|_| !is_late);
             }
+            Happening::Acknowledgement(request) => {
+                let Request::Fetch(request) = request else { unreachable!("only a Fetch is open") };
+                node.handle(Command::Acknowledge(request.clone()), cluster, batches, deeds)?;
+            }
             Happening::Answer { slot, answer } => {
-                let (id, _) = node.asked.remove(slot).ok_or("receives an unexpected response")?;
+                let id = match *slot {
+                    PUSH => node.asked.values().find(|it| it.1).map(|(id, _)| id.in_stream()),
+                    LATE_PUSH => Some(CorrelationId(0).in_stream()),
+                    _ => node.asked.remove(slot).map(|(id, _)| id),
+                };
+                let id = id.ok_or("receives an unexpected response")?;
                 let input = Input::Response { id, response: (*answer).clone() };
                 node.step(input, cluster, batches, deeds)?;
+                // Unlike on a connection, a push can be overtaken here by a later one.
+                node.odd.take_if(|odd| *slot == PUSH && odd.contains(LOWER_HIGH_WATERMARK));
             }
             Happening::Durable => {
                 let (through, write) = node.pending.remove(0);
@@ -471,12 +495,17 @@ impl Node {
         self.forget(cluster, deeds)?;
         for message in output.messages {
             match message {
+                Message::Request { to, id, request } if id.open_fetch().is_some() => {
+                    self.check_request(&request, true, cluster, batches)?;
+                    let to = u8::try_from(node_at(&to.endpoint)).expect("few nodes");
+                    deeds.push(Deed::Ask { slot: ACKNOWLEDGEMENT, to, request });
+                }
                 Message::Request { to, id, request } => {
                     // A request may leave and be forgotten in one step, by a change of the role.
                     if self.asked.remove(&to.id.0).is_some() {
                         deeds.push(Deed::Forget { slot: to.id.0 });
                     }
-                    self.check_request(&request, cluster, batches)?;
+                    self.check_request(&request, false, cluster, batches)?;
                     let is_fetch =
                         matches!(&request, Request::Fetch(it) if it.offset != PROBE_OFFSET);
                     self.asked.insert(to.id.0, (id, is_fetch));
@@ -486,6 +515,7 @@ impl Node {
                 // Nobody does anything about it.
                 Message::Response { id: TOOL, .. } => {}
                 Message::Response { id, response } => {
+                    let (id, is_push) = id.open_fetch().map_or((id, false), |fetch| (fetch, true));
                     let (asker, tag) = (u8::try_from(id.0 >> 8), u8::try_from(id.0 & 0xff));
                     let (Ok(to), Ok(tag)) = (asker, tag) else {
                         return Err(format!("responds to the unknown request {id:?}"));
@@ -495,10 +525,11 @@ impl Node {
                     let Some(place) = place else {
                         return Err(format!("responds twice to a request from node {to}"));
                     };
-                    let open = self.open.remove(place);
+                    let open =
+                        if is_push { self.open[place].clone() } else { self.open.remove(place) };
                     self.check_response(&open, &response)?;
                     let answer = self.filled(response, batches);
-                    deeds.push(Deed::Reply { to, tag, answer });
+                    deeds.push(Deed::Reply { to, tag, answer, is_push });
                 }
             }
         }

@@ -7,7 +7,7 @@ use quorate_core::guard::Guard;
 
 type Matcher = fn(&Command) -> bool;
 
-const COMMANDS: [(&str, Matcher); 8] = [
+const COMMANDS: [(&str, Matcher); 10] = [
     ("Step", |it| matches!(it, Command::Step(_))),
     ("BeginRead", |it| matches!(it, Command::BeginRead)),
     ("ReadIndex", |it| matches!(it, Command::ReadIndex { .. })),
@@ -16,12 +16,16 @@ const COMMANDS: [(&str, Matcher); 8] = [
     ("ForgetSnapshot", |it| matches!(it, Command::ForgetSnapshot(_))),
     ("LastBatch", |it| matches!(it, Command::LastBatch(Some(_)))),
     ("Restart", |it| matches!(it, Command::Restart(..))),
+    ("OfferStream", |it| matches!(it, Command::OfferStream { .. })),
+    ("Acknowledge", |it| matches!(it, Command::Acknowledge(_))),
 ];
 
 #[derive(Default)]
 pub(crate) struct Reach {
     /// The guards under which a replica has handled a command.
     pub(crate) guards: HashSet<Guard>,
+    /// Whether a replica had two pushes with records ahead of it when it left their epoch.
+    pub(crate) has_late_pushes: bool,
     accepted: [bool; COMMANDS.len()],
 }
 
@@ -44,6 +48,7 @@ impl Reach {
         let guards = Guard::ALL.iter().filter(|guard| !self.guards.contains(guard));
         let commands = COMMANDS.iter().zip(self.accepted).filter(|(_, is_accepted)| !is_accepted);
         let commands = commands.map(|((name, _), _)| format!("command {name}"));
-        guards.map(|guard| format!("guard {guard:?}")).chain(commands).collect()
+        let pushes = (!self.has_late_pushes).then(|| "two pushes across a leader change".into());
+        guards.map(|guard| format!("guard {guard:?}")).chain(commands).chain(pushes).collect()
     }
 }

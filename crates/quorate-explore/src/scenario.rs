@@ -16,6 +16,8 @@ pub(crate) struct Scenario {
     pub(crate) bound: Bound,
     pub(crate) start: Start,
     pub(crate) script: &'static [(Range<u8>, Injection)],
+    /// Whether every Fetch offers a stream.
+    pub(crate) has_streams: bool,
 }
 
 /// The initial state of the disks.
@@ -61,12 +63,20 @@ pub(crate) enum Injection {
 
 impl Scenario {
     pub(crate) const fn new(bound: Bound, script: &'static [(Range<u8>, Injection)]) -> Scenario {
-        Scenario { bound, start: Start::Formatted, script }
+        Scenario { bound, start: Start::Formatted, script, has_streams: false }
+    }
+
+    const fn with_streams(self) -> Scenario {
+        Scenario { has_streams: true, ..self }
     }
 
     const fn edited(bound: Bound, previous: &'static [usize], batches: [usize; 3]) -> Scenario {
         let bound = Bound { static_voters: true, ..bound };
-        Scenario { bound, start: Start::EditedList { previous, batches }, script: &[] }
+        Scenario {
+            bound,
+            start: Start::EditedList { previous, batches },
+            ..Scenario::new(bound, &[])
+        }
     }
 
     /// The number of events that precede the start: the first partitions, if the list was edited.
@@ -124,6 +134,7 @@ pub(crate) const GUARDS: &[Scenario] = &[
         bound: Bound { name: "empty-voters", timeouts: 1, crashes: 1, ..DELAYED },
         start: Start::Empty,
         script: &[],
+        has_streams: false,
     },
     // Node 2 helps to depose a leader, forgets that, and follows that leader again.
     Scenario::new(
@@ -150,6 +161,17 @@ pub(crate) const GUARDS: &[Scenario] = &[
         Bound { name: "transfer", proposals: 1, ..DELAYED },
         &[(0..1, TransferTo(1)), (0..1, TransferTimeout)],
     ),
+    Scenario::new(
+        Bound { name: "streams", timeouts: 1, proposals: 2, crashes: 1, campaigners: 1, ..DELAYED },
+        &[],
+    )
+    .with_streams(),
+    // Two pushes to node 1 are in flight while it may replace the leader.
+    Scenario::new(
+        Bound { name: "streams-new-leader", proposals: 2, epochs: 2, ..DELAYED },
+        &[SPLIT, (0..1, Partition(0, 2)), (2..3, Restart), HEAL],
+    )
+    .with_streams(),
     Scenario::new(Bound { name: "failed-storage", ..SMALL }, &[(ANY, FailStorage), (ANY, Restart)]),
     Scenario::new(Bound { name: "retired", ..DELAYED }, &[(ANY, FetchProgress), (ANY, Reject)]),
     Scenario::new(Bound { name: "bootstrap", searching: true, timeouts: 1, ..DELAYED }, &[]),

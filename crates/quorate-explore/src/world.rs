@@ -2,13 +2,13 @@
 
 use std::collections::HashMap;
 
-use quorate_core::message::{AddVoterRequest, Request, Unreachable};
+use quorate_core::message::{AddVoterRequest, FetchOutcome, Request, Response, Unreachable};
 use quorate_core::{Epoch, OffsetAndEpoch};
 
 use crate::batches::Batches;
 use crate::cluster::{Cluster, key};
 use crate::intern::{Interner, PlainBuild};
-use crate::node::{Answer, Deed, Happening, Node, Read};
+use crate::node::{ACKNOWLEDGEMENT, Answer, Deed, Happening, LATE_PUSH, Node, PUSH, Read};
 use crate::rules::{History, View};
 use crate::scenario::{Injection, Scenario};
 use crate::state::{Action, Item, MAX_NODES, Spent, State};
@@ -51,7 +51,7 @@ struct Reaction {
 enum Effect {
     Forget { slot: i32 },
     Ask { slot: i32, to: u8, request: u32 },
-    Reply { to: u8, tag: u8, answer: u32 },
+    Reply { to: u8, tag: u8, answer: u32, is_push: bool },
 }
 
 /// A node's input event, with interned ids.
@@ -67,6 +67,7 @@ enum Cause {
     Remove(u8),
     Crash(u8),
     Inject(u32),
+    Acknowledgement(u32),
 }
 
 impl Cause {
@@ -84,6 +85,7 @@ impl Cause {
             Cause::Add(who) => pack(9, who, 0),
             Cause::Remove(who) => pack(10, who, 0),
             Cause::Inject(number) => pack(11, 0, number),
+            Cause::Acknowledgement(request) => pack(12, 0, request),
         }
     }
 }
@@ -312,13 +314,24 @@ impl World {
             Action::Deliver(number) => {
                 next.remove(number);
                 match *self.items.get(number) {
+                    Item::Request { slot: ACKNOWLEDGEMENT, to, request, .. } => {
+                        (to, Cause::Acknowledgement(request))
+                    }
                     Item::Request { from, slot, to, request, is_late, is_held: _ } => {
                         let tag = self.node(next, to).free_tag(from);
                         let waiting = Item::Waiting { from, slot, to, tag, is_late };
                         next.add(self.items.intern(waiting));
                         (to, Cause::Request { from, request, is_late })
                     }
-                    Item::Answer { to, slot, answer, .. } => (to, Cause::Answer { slot, answer }),
+                    Item::Answer { to, slot, answer, .. } => {
+                        self.abandon_pushes(next, to, slot);
+                        if slot == LATE_PUSH && self.is_deposed_push(next, to, number) {
+                            let has_more =
+                                next.bag.iter().any(|it| self.is_deposed_push(next, to, *it));
+                            self.cluster.reach.borrow_mut().has_late_pushes |= has_more;
+                        }
+                        (to, Cause::Answer { slot, answer })
+                    }
                     Item::Waiting { .. } => unreachable!("a request that arrived arrives no more"),
                 }
             }
@@ -410,6 +423,7 @@ impl World {
             Cause::Answer { slot, answer } => {
                 Happening::Answer { slot, answer: answers.get(answer) }
             }
+            Cause::Acknowledgement(request) => Happening::Acknowledgement(requests.get(request)),
             Cause::Durable => Happening::Durable,
             Cause::Tick => Happening::Tick,
             Cause::Timeout => Happening::Timeout,
@@ -451,8 +465,8 @@ impl World {
             Deed::Ask { slot, to, request } => {
                 Effect::Ask { slot, to, request: self.requests.intern(request) }
             }
-            Deed::Reply { to, tag, answer } => {
-                Effect::Reply { to, tag, answer: self.answers.intern(answer) }
+            Deed::Reply { to, tag, answer, is_push } => {
+                Effect::Reply { to, tag, answer: self.answers.intern(answer), is_push }
             }
         });
         effects.collect()
@@ -473,7 +487,7 @@ impl World {
                     };
                     state.add(self.items.intern(item));
                 }
-                Effect::Reply { to: asker, tag, answer } => {
+                Effect::Reply { to: asker, tag, answer, is_push } => {
                     let items = &self.items;
                     let call =
                         state.bag.iter().copied().find_map(|number| match *items.get(number) {
@@ -485,8 +499,15 @@ impl World {
                             _ => None,
                         });
                     let (number, slot, is_late) = call.expect("open requests are in the bag");
-                    state.remove(number);
-                    if !is_late {
+                    let slot = match (is_push, is_late) {
+                        (true, false) => PUSH,
+                        (true, true) => LATE_PUSH,
+                        (false, _) => {
+                            state.remove(number);
+                            slot
+                        }
+                    };
+                    if is_push || !is_late {
                         let item =
                             Item::Answer { from: me, to: asker, slot, answer, is_held: false };
                         state.add(self.items.intern(item));
@@ -496,8 +517,40 @@ impl World {
         }
     }
 
+    /// Makes the pushes from this destination late, because the request to it has ended.
+    fn abandon_pushes(&mut self, state: &mut State, asker: u8, destination: i32) {
+        if !self.cluster.scenario.has_streams {
+            return;
+        }
+        for number in &mut state.bag {
+            if let Item::Answer { from, to, slot: PUSH, answer, is_held } = *self.items.get(*number)
+                && (to, from.into()) == (asker, destination)
+            {
+                *number =
+                    self.items.intern(Item::Answer { from, to, slot: LATE_PUSH, answer, is_held });
+            }
+        }
+        state.bag.sort_unstable();
+    }
+
+    /// Whether an item pushes records to this node, which has a leader of a later epoch.
+    fn is_deposed_push(&self, state: &State, place: u8, item: u32) -> bool {
+        let Item::Answer { to, slot: LATE_PUSH, answer, .. } = *self.items.get(item) else {
+            return false;
+        };
+        let (Ok(Response::Fetch(push)), node) = (self.answers.get(answer), self.node(state, to))
+        else {
+            return false;
+        };
+        to == place
+            && push.current.epoch < node.epoch
+            && node.leader.is_some()
+            && matches!(&push.outcome, FetchOutcome::Records(it) if !it.batches.is_empty())
+    }
+
     /// Abandons an RPC. The request can still arrive, but its response is dropped.
     fn forget(&mut self, state: &mut State, asker: u8, slot: i32) {
+        self.abandon_pushes(state, asker, slot);
         let place = state.bag.iter().position(|number| match *self.items.get(*number) {
             Item::Request { from, slot: its, is_late: false, .. }
             | Item::Waiting { from, slot: its, is_late: false, .. } => (from, its) == (asker, slot),

@@ -152,6 +152,39 @@ impl Client {
         request: &Q,
     ) -> Result<(Q::Response, i16), ClientError> {
         self.renew().await?;
+        let (id, version, slices) = self.encode(request)?;
+        let frame = self.exchange(Q::NAME, id, &slices).await?;
+        Ok((self.decode::<Q>(version, frame)?, version))
+    }
+
+    /// Sends a request without waiting for its response, and returns its correlation id and
+    /// version. Call [`Client::renew`] first whenever no response is outstanding.
+    #[doc(hidden)]
+    pub async fn send<Q: Request>(&mut self, request: &Q) -> Result<(i32, i16), ClientError> {
+        let (id, version, slices) = self.encode(request)?;
+        let written =
+            timeout_at(Instant::now() + self.timeout, self.connection.write(&slices)).await;
+        let written = written.unwrap_or_else(|_| Err(Failure::timed_out(Q::NAME, self.timeout)));
+        written.map(|()| (id, version)).map_err(|failure| self.on_failure(failure))
+    }
+
+    /// Waits for the response to the oldest request, without a timeout. May be cancelled.
+    #[doc(hidden)]
+    pub async fn receive<Q: Request>(
+        &mut self,
+        (id, version): (i32, i16),
+    ) -> Result<Q::Response, ClientError> {
+        let frame = self.connection.read(id).await.map_err(|failure| self.on_failure(failure))?;
+        self.decode::<Q>(version, frame)
+    }
+
+    /// Whether the SASL session is about to expire.
+    #[doc(hidden)]
+    pub fn must_renew(&self) -> bool {
+        self.connection.must_renew()
+    }
+
+    fn encode<Q: Request>(&mut self, request: &Q) -> Result<(i32, i16, Vec<Bytes>), ClientError> {
         let key = Q::API.code();
         let endpoint = self.endpoint.clone();
         let Some(version) = self.connection.versions.common(key, &Q::VERSIONS) else {
@@ -159,11 +192,13 @@ impl Client {
         };
         let id = self.connection.correlation();
         let slices = encode_request(version, id, &self.client_id, request)
-            .map_err(|source| ClientError::Encode { endpoint: endpoint.clone(), source })?;
-        let frame = self.exchange(Q::NAME, id, &slices).await?;
-        let answer = decode_answer(Q::API, version, frame)
-            .map_err(|source| ClientError::Decode { endpoint, source })?;
-        Ok((answer, version))
+            .map_err(|source| ClientError::Encode { endpoint, source })?;
+        Ok((id, version, slices))
+    }
+
+    fn decode<Q: Request>(&self, version: i16, frame: Bytes) -> Result<Q::Response, ClientError> {
+        decode_answer(Q::API, version, frame)
+            .map_err(|source| ClientError::Decode { endpoint: self.endpoint.clone(), source })
     }
 
     /// Sends a request body that is already encoded at `version`. Returns the response header and
@@ -264,7 +299,8 @@ impl Client {
     }
 
     /// Renews a SASL session that is about to expire.
-    async fn renew(&mut self) -> Result<(), ClientError> {
+    #[doc(hidden)]
+    pub async fn renew(&mut self) -> Result<(), ClientError> {
         let Client { connector, endpoint, client_id, timeout, connection, .. } = self;
         let dialer = dialer(connector, endpoint, client_id, *timeout);
         if !dialer.renew(connection).await {

@@ -1,6 +1,6 @@
 //! An outgoing connection on which the versions are agreed.
 //!
-//! One request at a time. Used by `peer.rs`, which keeps it, and by `client.rs` for one conversation.
+//! Used by `peer.rs`, which keeps it, and by `client.rs` for one conversation.
 
 use std::fmt;
 use std::io;
@@ -164,6 +164,11 @@ impl Connection {
         self.write(&frame).await?;
         decode_answer(Q::API, version, self.read(id).await?)
             .map_err(|_| failed(Unreachable::Malformed, "cannot decode the response to"))
+    }
+
+    /// Whether the next request needs a new SASL login.
+    pub(crate) fn must_renew(&self) -> bool {
+        self.renew_at.is_some_and(|at| at <= Instant::now())
     }
 
     /// A fresh correlation id.

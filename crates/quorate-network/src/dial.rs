@@ -71,7 +71,7 @@ impl Dialer<'_> {
     /// Authenticates again if the SASL session is about to expire (KIP-368). Returns `false` if the
     /// connection must be replaced.
     pub(crate) async fn renew(self, connection: &mut Connection) -> bool {
-        if connection.renew_at.is_none_or(|at| Instant::now() < at) {
+        if !connection.must_renew() {
             return true;
         }
         #[cfg(feature = "security")]

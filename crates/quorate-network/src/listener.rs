@@ -3,10 +3,12 @@
 //! A connection has one request in flight. The next request is read after the response has been
 //! written, which keeps responses in order. Invalid input closes only the connection that sent it.
 //! [`Limits`] bounds connections and memory. With TLS or SASL, a connection first passes through
-//! `login.rs`.
+//! `login.rs`. Only a Fetch that becomes a stream has several responses; see `pushes.rs`.
 
 #[cfg(feature = "security")]
 mod login;
+mod pushes;
+mod reply;
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::ids::ListenerName;
-use quorate_core::message::{AddVoterRequest, LogRange, Request, Response, Via};
+use quorate_core::message::{AddVoterRequest, Request, Via};
 use quorate_rpc::ApiKey;
 use quorate_rpc::create_snapshot::{SnapshotAnswer, SnapshotWish};
 use quorate_rpc::server::{
@@ -23,12 +25,15 @@ use quorate_rpc::server::{
     encode_snapshot_answer, is_forced,
 };
 use quorate_rpc::service::{ApiSpec, Features, MAX_RAFT_REQUEST_BYTES};
+use quorate_rpc::stream::{Mark, mark_of};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
+use self::reply::Answer;
+pub use self::reply::Reply;
 use crate::SecurityProtocol;
 use crate::admission::Exceeded;
 use crate::audit::Audit;
@@ -87,30 +92,6 @@ pub struct SnapshotWanted {
     pub wish: SnapshotWish,
     /// The destination of the response.
     pub reply: oneshot::Sender<SnapshotAnswer>,
-}
-
-/// The destination of one response. Dropping it closes the connection.
-#[derive(Debug)]
-pub struct Reply(oneshot::Sender<Answer>);
-
-#[derive(Debug)]
-struct Answer {
-    response: Response<LogRange>,
-    records: Vec<Bytes>,
-}
-
-impl Reply {
-    /// Sends the response. For Fetch, `records` holds the whole batches of its range, in order.
-    /// Does nothing if the client has disconnected.
-    pub fn send(self, response: Response<LogRange>, records: Vec<Bytes>) {
-        // A peer that left needs no answer.
-        drop(self.0.send(Answer { response, records }));
-    }
-
-    /// Whether the client has disconnected.
-    pub fn is_closed(&self) -> bool {
-        self.0.is_closed()
-    }
 }
 
 /// A running listener. Dropping it closes its sockets and all its connections.
@@ -190,8 +171,18 @@ impl Listener {
             apis.extend([ApiKey::SaslHandshake, ApiKey::SaslAuthenticate].map(ApiSpec::new));
         }
         let (name, traffic) = (config.name.clone(), Arc::default());
-        let server =
-            Server { config, limits, context, inbox, snapshots, service, security, apis, traffic };
+        let server = Server {
+            config,
+            limits,
+            context,
+            inbox,
+            snapshots,
+            service,
+            security,
+            apis,
+            queued_pushes: Budget::new(reply::MAX_QUEUED_BYTES),
+            traffic,
+        };
         Ok(Listener {
             name,
             address: addresses[0],
@@ -257,6 +248,7 @@ struct Server {
     security: ListenerSecurity,
     /// The APIs that ApiVersions lists besides those of the Raft layer.
     apis: Vec<ApiSpec>,
+    queued_pushes: Budget,
     traffic: Arc<Counters>,
 }
 
@@ -357,7 +349,15 @@ impl Server {
     ) -> Result<&'static str, String> {
         let peer = caller.peer;
         let (mut known, mut audit) = (false, Audit::default());
+        let mut open = None;
         loop {
+            if open.is_some() {
+                let io = (&mut reader, &mut stream);
+                if !self.write_pushes(&mut open, io, caller, &mut audit).await? {
+                    return Ok(NO_ANSWER);
+                }
+                admission.set_busy(open.is_some());
+            }
             // A client that has authenticated may keep its connection for later.
             let is_trusted = known || self.security.protocol != SecurityProtocol::Plaintext;
             let idle = if is_trusted { self.config.idle } else { self.config.patience };
@@ -379,6 +379,10 @@ impl Server {
                 }
             };
             self.traffic.on_received(&frame.bytes);
+            let mark = mark_of(&frame.bytes).filter(|_| destination.is_none());
+            if open.is_some() && mark != Some(Mark::Acknowledgement) {
+                return Err("a request arrived before the response to its Fetch".to_owned());
+            }
             if !known {
                 let start = admission.start(frame.bytes.clone(), &self.config.name, peer);
                 match while_connected(&mut reader, &mut stream, start).await {
@@ -393,9 +397,19 @@ impl Server {
                     known = true;
                     admission.set_busy(false);
                     continue;
+                } else if session.has_expired() && mark == Some(Mark::Acknowledgement) {
+                    // The follower can renew its session once the stream has timed out.
+                    admission.set_busy(open.is_some());
+                    continue;
                 } else if session.has_expired() {
                     return Err(format!("the SASL session of {} has expired", caller.principal));
                 }
+            }
+            if let Some(mark) = mark {
+                open = open.or(self.pass_marked(&mut stream, (frame, mark), caller).await?);
+                known = true;
+                admission.set_busy(open.is_some());
+                continue;
             }
             let (slices, budget) = match destination {
                 None => {
@@ -462,7 +476,7 @@ impl Server {
         let encoded = match decoded {
             Decoded::Answer(slices) => Ok(slices),
             Decoded::Request(request, format) => {
-                let (reply, response) = oneshot::channel();
+                let (reply, response) = Reply::once();
                 let fetcher = match &request {
                     Request::Fetch(request) => Some(request.replica.id),
                     Request::FetchSnapshot(request) => Some(request.replica.id),
@@ -470,9 +484,9 @@ impl Server {
                 };
                 let via = Via(self.config.name.clone());
                 // A failed send drops the reply, which ends the wait below.
-                drop(self.inbox.send(Incoming { via, peer, request, reply: Reply(reply) }).await);
+                drop(self.inbox.send(Incoming { via, peer, request, reply }).await);
                 let response = while_connected(reader, stream, response).await;
-                let Some(Ok(Answer { response, records })) = response else { return Ok(None) };
+                let Some(Ok(Answer { response, records, .. })) = response else { return Ok(None) };
                 if let Some(replica) = fetcher.filter(|_| records.iter().any(|it| !it.is_empty())) {
                     audit.on_read(caller, replica);
                 }

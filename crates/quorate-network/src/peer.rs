@@ -10,6 +10,7 @@ use quorate_core::ids::{Endpoint, NodeId};
 use quorate_core::io::CorrelationId;
 use quorate_core::message::{Received, Request, Response, Unreachable};
 use quorate_rpc::client::{Origin, decode_response, encode_request};
+use quorate_rpc::stream::{Mark, is_push, mark_request};
 use quorate_rpc::{ApiKey, api_of};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -49,7 +50,11 @@ pub(crate) struct Outgoing {
     pub(crate) id: CorrelationId,
     pub(crate) endpoint: Endpoint,
     pub(crate) request: Request,
+    pub(crate) offers_stream: bool,
 }
+
+/// The latest acknowledgement, with the id of its Fetch.
+type Acknowledgements = watch::Receiver<Option<(CorrelationId, Request)>>;
 
 /// The newest request to a destination; the older ones are forgotten.
 pub(crate) type Newest = watch::Receiver<Option<Outgoing>>;
@@ -60,6 +65,7 @@ pub(crate) struct Peer {
     settings: Arc<DialSettings>,
     shared: Shared,
     newest: Newest,
+    acknowledgements: Acknowledgements,
     rotation: Rotation,
     may_switch_at: Instant,
     transfer: Transfer,
@@ -81,6 +87,8 @@ struct Link {
     address: SocketAddr,
     /// Whether the latest request for the leader found none here.
     missed_leader: bool,
+    /// The correlation id of a Fetch whose latest response was a push.
+    stream: Option<i32>,
     _open: Open,
 }
 
@@ -119,6 +127,7 @@ impl Peer {
         settings: Arc<DialSettings>,
         shared: Shared,
         newest: Newest,
+        acknowledgements: Acknowledgements,
     ) -> Peer {
         // Only to spread reconnects: a number that differs between processes and peers.
         let chance = (u64::from(std::process::id()) << 32) | u64::from(to.0.unsigned_abs()) | 1;
@@ -130,6 +139,7 @@ impl Peer {
             settings,
             shared,
             newest,
+            acknowledgements,
             begun: 0,
             link: None,
             may_reconnect: false,
@@ -142,19 +152,31 @@ impl Peer {
     /// Serves requests until the sender is gone.
     pub(crate) async fn run(mut self) {
         while let Some(outgoing) = self.next().await {
-            let response = match self.attempt(&outgoing).await {
-                End::Answered(response) => response,
-                End::Failed(failure) => {
-                    let kind = failure.kind;
-                    self.lose_link(&outgoing.endpoint, &failure);
-                    Err(kind)
+            let mut end = self.attempt(&outgoing).await;
+            loop {
+                let response = match end {
+                    End::Answered(response) => response,
+                    End::Failed(failure) => {
+                        let kind = failure.kind;
+                        self.lose_link(&outgoing.endpoint, &failure);
+                        Err(kind)
+                    }
+                    End::Superseded => break,
+                };
+                let is_push = self.link.as_ref().is_some_and(|link| link.stream.is_some());
+                let id = if is_push { outgoing.id.in_stream() } else { outgoing.id };
+                let event = PeerEvent::Response { id, to: self.to, response };
+                if self.shared.events.send(event).await.is_err() {
+                    return;
                 }
-                End::Superseded => continue,
-            };
-            let event = PeerEvent::Response { id: outgoing.id, to: self.to, response };
-            if self.shared.events.send(event).await.is_err() {
-                return;
+                if !is_push {
+                    break;
+                }
+                let deadline = Instant::now() + self.settings.config.request_timeout;
+                end = self.exchange(&outgoing, deadline).await;
             }
+            // An abandoned stream would go on sending.
+            self.link.take_if(|link| link.stream.is_some());
         }
     }
 
@@ -272,6 +294,7 @@ impl Peer {
             proven: false,
             address: opened.1,
             missed_leader: false,
+            stream: None,
             _open: self.shared.traffic.open(),
         });
     }
@@ -338,6 +361,7 @@ impl Peer {
         }
     }
 
+    /// Sends the request, unless it is an open stream, and receives the next response.
     async fn exchange(&mut self, outgoing: &Outgoing, deadline: Instant) -> End {
         let Some(link) = &mut self.link else { return End::Superseded };
         if self.newest.borrow().as_ref().is_some_and(|newest| newest.number > outgoing.number) {
@@ -349,14 +373,26 @@ impl Peer {
         };
         let PeersConfig { client_id, cluster_id, .. } = &self.settings.config;
         let origin = Origin { client_id, cluster_id };
-        let correlation = link.connection.correlation();
-        let request = self.transfer.limit(&outgoing.request);
-        let Ok(slices) = encode_request(&request, version, correlation, &origin) else {
-            return End::Answered(Err(Unreachable::UnsupportedVersion));
+        let is_offer = outgoing.offers_stream
+            && api == ApiKey::Fetch
+            && link.connection.versions.has_streams();
+        let correlation = link.stream.unwrap_or_else(|| link.connection.correlation());
+        let encode = |request: &Request, mark: Option<Mark>| {
+            let mut slices = encode_request(request, version, correlation, &origin).ok()?;
+            mark.inspect(|mark| mark_request(&mut slices, *mark));
+            Some(slices)
         };
+        let mut unsent = None;
+        if link.stream.is_none() {
+            unsent =
+                encode(&self.transfer.limit(&outgoing.request), is_offer.then_some(Mark::Offer));
+            if unsent.is_none() {
+                return End::Answered(Err(Unreachable::UnsupportedVersion));
+            }
+        }
         let request_timeout = self.settings.config.request_timeout;
         let timed_out = |_| Failure::timed_out(api.name(), request_timeout);
-        let on_progress = |received_bytes: usize, elapsed: Duration| {
+        let mut on_progress = |received_bytes: usize, elapsed: Duration| {
             self.shared.progress.send_replace(Some(outgoing.id));
             if elapsed > request_timeout && self.warnings.admit(Warning::Slow).is_some() {
                 warn!(
@@ -368,15 +404,48 @@ impl Peer {
         let talked = {
             let mut talk = pin!(async {
                 let connection = &mut link.connection;
-                timeout_at(deadline, connection.write(&slices)).await.map_err(timed_out)??;
-                self.shared.traffic.on_sent(&slices);
-                let frame = if api == ApiKey::Fetch {
-                    timeout_at(deadline, connection.wait()).await.map_err(timed_out)??;
-                    self.transfer.receive(connection, correlation, deadline, on_progress).await
-                } else {
-                    timeout_at(deadline, connection.read(correlation)).await.map_err(timed_out)?
+                let mut began = None;
+                let frame = loop {
+                    if let Some(slices) = unsent.take() {
+                        timeout_at(deadline, connection.write(&slices))
+                            .await
+                            .map_err(timed_out)??;
+                        self.shared.traffic.on_sent(&slices);
+                    }
+                    let receive = async {
+                        if api != ApiKey::Fetch {
+                            return timeout_at(deadline, connection.read(correlation))
+                                .await
+                                .map_err(timed_out)?;
+                        }
+                        timeout_at(deadline, connection.wait()).await.map_err(timed_out)??;
+                        let began = *began.get_or_insert_with(Instant::now);
+                        self.transfer
+                            .receive(connection, correlation, began, deadline, &mut on_progress)
+                            .await
+                    };
+                    tokio::select! {
+                        biased;
+                        Ok(()) = self.acknowledgements.changed(), if is_offer => {}
+                        frame = receive => break frame,
+                    }
+                    let latest = self.acknowledgements.borrow_and_update().clone();
+                    if let Some((_, Request::Fetch(mut fetch))) =
+                        latest.filter(|(id, _)| *id == outgoing.id)
+                    {
+                        // This ends the stream, so that the SASL session can be renewed.
+                        if connection.must_renew() {
+                            fetch.max_wait_ms = 0;
+                        }
+                        let request = Request::Fetch(fetch);
+                        unsent =
+                            encode(&self.transfer.limit(&request), Some(Mark::Acknowledgement));
+                    }
                 };
-                frame.inspect(|frame| self.shared.traffic.on_received(frame))
+                frame.inspect(|frame| {
+                    self.shared.traffic.on_received(frame);
+                    link.stream = (is_offer && is_push(frame)).then_some(correlation);
+                })
             });
             tokio::select! {
                 biased;

@@ -134,6 +134,8 @@ pub(crate) struct Shared {
 #[derive(Debug)]
 struct Slot {
     newest: watch::Sender<Option<Outgoing>>,
+    /// Only the latest matters, because each covers the earlier ones.
+    acknowledgements: watch::Sender<Option<(CorrelationId, Request)>>,
     last_used: u64,
     task: JoinHandle<()>,
 }
@@ -254,16 +256,37 @@ impl Peers {
     /// Sends a request, replacing any unfinished request to the same destination. Returns
     /// immediately. Must be called within a tokio runtime.
     pub fn send(&mut self, to: &Destination, id: CorrelationId, request: Request) {
+        self.send_or_offer(to, id, request, false);
+    }
+
+    /// Like [`Peers::send`]. With `offers_stream`, a Fetch can get pushes before its response.
+    #[doc(hidden)]
+    pub fn send_or_offer(
+        &mut self,
+        to: &Destination,
+        id: CorrelationId,
+        request: Request,
+        offers_stream: bool,
+    ) {
+        if let Some(fetch) = id.open_fetch().filter(|_| offers_stream) {
+            if let Some(slot) = self.slots.get(&to.id) {
+                slot.acknowledgements.send_replace(Some((fetch, request)));
+            }
+            return;
+        }
         self.sends += 1;
         if !self.slots.contains_key(&to.id) && self.slots.len() >= MAX_PEERS {
             self.forget_oldest();
         }
         let number = self.sends;
-        let outgoing = Outgoing { number, id, endpoint: to.endpoint.clone(), request };
+        let outgoing =
+            Outgoing { number, id, endpoint: to.endpoint.clone(), request, offers_stream };
         let slot = self.slots.entry(to.id).or_insert_with(|| {
             let (sender, receiver) = watch::channel(None);
-            let peer = Peer::new(to.id, self.settings.clone(), self.shared.clone(), receiver);
-            Slot { newest: sender, last_used: 0, task: tokio::spawn(peer.run()) }
+            let (acknowledgements, latest) = watch::channel(None);
+            let peer =
+                Peer::new(to.id, self.settings.clone(), self.shared.clone(), receiver, latest);
+            Slot { newest: sender, acknowledgements, last_used: 0, task: tokio::spawn(peer.run()) }
         });
         slot.last_used = self.sends;
         slot.newest.send_replace(Some(outgoing));

@@ -44,15 +44,16 @@ impl Transfer {
     }
 
     /// Reads a response that has begun to arrive. If that is slow, `on_progress` repeatedly gets
-    /// the bytes received and the time taken.
+    /// the bytes received and the time since `began`. May be cancelled and called again.
     pub(crate) async fn receive(
         &mut self,
         connection: &mut Connection,
         id: i32,
+        began: Instant,
         mut deadline: Instant,
         mut on_progress: impl FnMut(usize, Duration),
     ) -> Result<Bytes, Failure> {
-        let (began, mut reported) = (Instant::now(), 0);
+        let mut reported = 0;
         loop {
             let check_at = deadline.min(Instant::now() + self.target / 5);
             if let Ok(result) = timeout_at(check_at, connection.read(id)).await {

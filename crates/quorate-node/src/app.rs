@@ -8,6 +8,7 @@ mod format;
 mod join;
 mod link;
 mod metrics;
+mod pace;
 mod prometheus;
 mod read;
 mod recovery;

@@ -16,6 +16,7 @@ use quorate_network::{Incoming, Listener, PeerEvent, Peers, Reply, SnapshotWante
 use quorate_rpc::create_snapshot::SnapshotAnswer;
 use quorate_rpc::extension::ExtensionRequest;
 use quorate_rpc::server::{ServerContext, describe_replica};
+use quorate_rpc::stream::Mark;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::apply::ApplyThread;
@@ -51,6 +52,14 @@ impl Replies for Channels {
 
     fn is_request_closed(reply: &Reply) -> bool {
         reply.is_closed()
+    }
+
+    fn mark(reply: &Reply) -> Option<Mark> {
+        reply.mark()
+    }
+
+    fn for_push(reply: &Reply) -> Option<Reply> {
+        reply.for_push()
     }
 
     fn is_snapshot_closed(reply: &Self::Snapshot) -> bool {
@@ -377,11 +386,13 @@ impl DriverThread {
         let mut responses = self.driver.actions().responses.iter();
         let describes = responses.any(|(_, it, _)| matches!(it, Response::DescribeReplica(_)));
         let apply = describes.then(|| self.apply_state(self.clock.now()));
-        let actions = self.driver.actions();
-        self.disk.dispatch(actions);
-        for (to, id, request) in actions.requests.drain(..) {
-            self.peers.send(&to, id, request);
+        let mut requests = std::mem::take(&mut self.driver.actions().requests);
+        for (to, id, request) in requests.drain(..) {
+            self.peers.send_or_offer(&to, id, request, self.driver.uses_stream(to.id, id));
         }
+        let actions = self.driver.actions();
+        actions.requests = requests;
+        self.disk.dispatch(actions);
         for (reply, response, mut records) in actions.responses.drain(..) {
             if let (Response::DescribeReplica(view), Some(apply)) = (&response, &apply) {
                 crate::security::add_alarm(&mut records, view.key.id, &self.peers);

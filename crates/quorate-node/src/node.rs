@@ -180,6 +180,13 @@ impl<F: FileSystem> NodeBuilder<F> {
         self
     }
 
+    /// Sets whether a leader sends records without waiting for the acknowledgement of earlier ones.
+    /// It is on by default, and takes effect between two voters that both have it on.
+    pub fn pipelining(mut self, is_enabled: bool) -> Self {
+        self.limits.pipelining = is_enabled;
+        self
+    }
+
     /// Starts the node with an empty state machine, as [`Node::start`] does.
     ///
     /// # Errors

@@ -90,7 +90,7 @@ pub(crate) fn answer(
     let others = others.filter(|(name, _)| ![METADATA_VERSION, KRAFT_VERSION].contains(name));
     let mut finalized = features.finalized.clone();
     finalized.insert(KRAFT_VERSION.to_owned(), kraft_version.0);
-    ApiVersionsResponse {
+    let mut response = ApiVersionsResponse {
         api_keys: specs.values().map(listed).collect(),
         supported_features: always
             .into_iter()
@@ -115,7 +115,11 @@ pub(crate) fn answer(
             })
             .collect(),
         ..Default::default()
+    };
+    if ours {
+        response.unknown.push(crate::stream::SUPPORTED, Bytes::new());
     }
+    response
 }
 
 fn listed(spec @ ApiSpec { versions, .. }: &ApiSpec) -> ApiVersion {
@@ -147,9 +151,16 @@ fn is_software_name(name: &str) -> bool {
 pub struct Versions {
     apis: BTreeMap<i16, (i16, i16)>,
     features: BTreeMap<String, (i16, i16)>,
+    has_streams: bool,
 }
 
 impl Versions {
+    /// Whether a Fetch to the peer may offer a stream.
+    #[doc(hidden)]
+    pub fn has_streams(&self) -> bool {
+        self.has_streams
+    }
+
     /// The highest version of this API that both sides support.
     pub fn choose(&self, api: ApiKey) -> Option<i16> {
         self.common(api.code(), &api.versions())
@@ -212,6 +223,7 @@ pub fn decode_response(version: i16, frame: Bytes) -> Result<Answer, Unreachable
     let version_of_answer = if unsupported { 0 } else { version };
     let response = decode(version_of_answer).map_err(|_| Unreachable::Malformed)?;
     let versions = Versions {
+        has_streams: response.unknown.get(crate::stream::SUPPORTED).is_some(),
         apis: response
             .api_keys
             .iter()

@@ -20,7 +20,7 @@ use crate::common::check_cluster;
 
 pub(crate) const VERSION: i16 = 0;
 pub(crate) const REQUEST_HEADER_VERSION: i16 = 2;
-const RESPONSE_HEADER_VERSION: i16 = 1;
+pub(crate) const RESPONSE_HEADER_VERSION: i16 = 1;
 
 /// The longest time that a leader gives the target of a transfer to catch up.
 pub const MAX_TRANSFER_TIMEOUT: Duration = Duration::from_secs(600);

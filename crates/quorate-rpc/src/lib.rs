@@ -18,6 +18,8 @@ pub mod records;
 pub mod sasl;
 pub mod server;
 pub mod service;
+#[doc(hidden)]
+pub mod stream;
 pub mod update_features;
 
 mod add_voter;

@@ -92,6 +92,7 @@ pub(crate) struct QuorumSettings {
     pub(crate) retry_backoff: Duration,
     /// `quorate.hint.delay.ms`; 0 disables early elections after a failed leader connection.
     pub(crate) hint_delay: Duration,
+    pub(crate) pipelining: bool,
     pub(crate) linger: Duration,
     pub(crate) fetch_max_bytes: u32,
     pub(crate) fetch_snapshot_max_bytes: u32,
@@ -332,6 +333,7 @@ fn quorum_settings(properties: &Properties) -> Result<QuorumSettings, Error> {
         fetch_timeout: millis(properties, "controller.quorum.fetch.timeout.ms")?,
         request_timeout: millis(properties, "controller.quorum.request.timeout.ms")?,
         retry_backoff: millis(properties, "controller.quorum.retry.backoff.ms")?,
+        pipelining: properties.flag("quorate.replication.pipelining.enable")?,
         hint_delay: millis(properties, "quorate.hint.delay.ms")?,
         // Differs from Kafka: its default is 25 ms. Here appends are batched during a sync anyway.
         linger: millis(properties, "controller.quorum.append.linger.ms")?,

@@ -89,6 +89,7 @@ impl Server {
 
         let node = builder
             .scrub(config.storage.scrub_bytes_per_second.into(), config.storage.scrub_interval)
+            .pipelining(config.quorum.pipelining)
             .start_service(controller);
         let node = node.map_err(start_error)?;
         drop(attach_monitor.send(node.handle().clone()));

@@ -125,6 +125,9 @@ counters! {
 counters! {
     pub(crate) enum Extra;
     ResponseDoubled "network: response doubled";
+    Pushed "stream: push received";
+    PushAbandoned "stream: push after its Fetch was abandoned";
+    PushLost "stream: push lost";
     Bootstrapped "apply: bootstrap records";
     ApplyStalled "apply: state machine stalled";
     AppliedFromDisk "apply: batches read from disk";

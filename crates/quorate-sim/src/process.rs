@@ -17,6 +17,7 @@ use quorate_driver::service::{ServiceAction, ServiceInput};
 use quorate_driver::snapshot_worker::{SnapshotEvent, SnapshotJob, SnapshotWorker};
 use quorate_rpc::create_snapshot::SnapshotWish;
 use quorate_rpc::server::{AnswerFormat, ServerContext};
+use quorate_rpc::stream::Mark;
 use quorate_storage::{StorageError, Store, StoreWrite};
 
 use crate::clock::Micros;
@@ -73,6 +74,19 @@ pub(crate) struct Watch {
     pub(crate) retention_at: Instant,
     /// The replica's messages in the current turn.
     pub(crate) messages: usize,
+}
+
+impl Watch {
+    pub(crate) fn on_responded(&mut self, reply: &Reply) {
+        self.held.retain(|held| (held.number, held.is_push) != (reply.number, reply.is_push));
+        if reply.mark.is_some() && !reply.is_push {
+            // The driver can end a stream before the replica does.
+            self.held.retain(|held| held.number != reply.number);
+            for (_, open) in self.requests.values_mut() {
+                open.take_if(|open| open.number == reply.number);
+            }
+        }
+    }
 }
 
 #[derive(Default)]
@@ -171,6 +185,8 @@ pub(crate) struct Reply {
     pub(crate) format: AnswerFormat,
     /// Whether the request is a Fetch or FetchSnapshot of an observer.
     pub(crate) is_observer: bool,
+    pub(crate) mark: Option<Mark>,
+    pub(crate) is_push: bool,
     /// Alive until the connection is reset.
     pub(crate) socket: Weak<()>,
 }
@@ -186,6 +202,14 @@ impl Replies for Tokens {
 
     fn is_request_closed(reply: &Reply) -> bool {
         reply.socket.strong_count() == 0
+    }
+
+    fn mark(reply: &Reply) -> Option<Mark> {
+        reply.mark
+    }
+
+    fn for_push(reply: &Reply) -> Option<Reply> {
+        Some(Reply { is_push: true, ..reply.clone() })
     }
 
     fn is_snapshot_closed(_: &Offset) -> bool {

@@ -14,6 +14,7 @@ use quorate_core::message::{
 use quorate_core::repair::Loss;
 use quorate_core::voters::VoterSet;
 use quorate_core::{Endpoint, Instant, NodeId, Offset, ReplicaKey};
+use quorate_rpc::stream::Mark;
 
 /// A replica's inputs and outputs since its last start.
 #[derive(Clone, Debug, Default)]
@@ -58,8 +59,9 @@ impl Recording {
         Recording { steps: vec![Step { commands, ..Step::default() }] }
     }
 
-    pub(crate) fn begin_step(&mut self, now: Instant, input: &Input) {
-        let (line, from) = command(input);
+    pub(crate) fn begin_step(&mut self, now: Instant, input: &Input, mark: Option<Mark>) {
+        let (mut line, from) = command(input);
+        line.extend(mark.map(|mark| if mark == Mark::Offer { " offer" } else { " ack" }));
         let at = format!("at {}", us(now.since_start()));
         let before = self
             .steps
@@ -234,10 +236,11 @@ fn command(input: &Input) -> (String, Option<String>) {
             return (line, Some(from));
         }
         Input::Response { id, response: Ok(response) } => {
-            format!("<- reply #{} {}", id.0, self::response(response))
+            let (kind, id) = id.open_fetch().map_or(("reply", *id), |fetch| ("push", fetch));
+            format!("<- {kind} #{} {}", id.0, self::response(response))
         }
         Input::Response { id, response: Err(why) } => {
-            format!("<- #{} unreachable {}", id.0, unreachable(*why))
+            format!("<- #{} unreachable {}", id.open_fetch().unwrap_or(*id).0, unreachable(*why))
         }
         Input::Propose { epoch, records, .. } => {
             let sizes: Vec<String> =

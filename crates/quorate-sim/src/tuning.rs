@@ -16,6 +16,7 @@ pub(crate) struct Tuning {
     pub(crate) limits: Limits,
     pub(crate) triggers: SnapshotTriggers,
     pub(crate) retention: Retention,
+    seed: u64,
     /// The applier's tasks per thousand that stall, each for up to `disk.slow_by`.
     pub(crate) apply_stalls: u64,
     /// Whether a pause stops the applier as well as the driver.
@@ -44,6 +45,7 @@ impl Tuning {
             limits,
             triggers: SnapshotTriggers { bytes_between, interval: None },
             retention: Retention { bytes: Some(plan.snapshots.retained), age: None },
+            seed,
             apply_stalls: 0,
             pauses_applier: true,
             observer_round: Duration::from_micros(20),
@@ -53,6 +55,15 @@ impl Tuning {
             tuning.stress(seed, has_snapshots);
         }
         tuning
+    }
+
+    /// Seeds take turns with pipelining on, mixed and off. If mixed, a restart can change it.
+    pub(crate) fn pipelines(&self, node: usize, boot: u64) -> bool {
+        match self.seed % 3 {
+            0 => true,
+            1 => keyed(self.seed, [1, node as u64, boot, 0]).percent(70),
+            _ => false,
+        }
     }
 
     fn stress(&mut self, seed: u64, has_snapshots: bool) {

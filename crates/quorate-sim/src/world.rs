@@ -107,6 +107,8 @@ struct Flight {
     to: usize,
     /// The connection that it left on.
     connection: u64,
+    /// When its latest push arrives.
+    last_push: Micros,
 }
 
 struct Due {

@@ -33,12 +33,13 @@ fn printed(step: &Step, askers: &mut BTreeMap<RequestId, String>) -> Vec<String>
     lines.extend(step.events.iter().map(|event| format!("event  {}", print::event(event))));
     for message in &step.messages {
         lines.push(match message {
-            Message::Request { to, request, .. } => {
+            Message::Request { to, request, id } => {
                 let searches = matches!(request, Request::Fetch(_)) && step.leader != Some(to.id);
-                print::outgoing(to, request, searches)
+                print::outgoing(to, request, searches) + id.open_fetch().map_or("", |_| " (ack)")
             }
             Message::Response { id, response } => {
-                format!("-> {:<3} {}", askers[id], print::response(response))
+                let (id, kind) = id.open_fetch().map_or((*id, ""), |fetch| (fetch, " (push)"));
+                format!("-> {:<3} {}{kind}", askers[&id], print::response(response))
             }
         });
     }
@@ -65,9 +66,14 @@ fn replay(recording: &Recording) -> usize {
 #[test]
 fn what_a_replica_was_told_is_a_script_of_the_core() {
     let (mut steps, mut told) = (0, String::new());
-    for (scenario, seed) in
-        [("default", 2), ("default", 5), ("sizes", 1), ("old-voters", 1), ("snapshots", 1)]
-    {
+    for (scenario, seed) in [
+        ("default", 2),
+        ("default", 5),
+        ("sizes", 1),
+        ("repeated-fetches", 0),
+        ("old-voters", 1),
+        ("snapshots", 1),
+    ] {
         let plan = scenarios::find(scenario).unwrap().draw(seed);
         let (_, recordings) = run_recorded(&plan, seed, &Ledger);
         assert!(!recordings.is_empty());
@@ -90,6 +96,9 @@ fn what_a_replica_was_told_is_a_script_of_the_core() {
         "batches=",
         "unreachable timed-out",
         "\n<- reply #",
+        "\n<- push #",
+        " offer\n",
+        " ack\n",
         "\nfrozen ",
         "\nmove-start ",
         "fetch-snapshot-request",

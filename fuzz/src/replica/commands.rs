@@ -13,7 +13,7 @@ use super::{Driver, making};
 use crate::source::Source;
 
 /// The names under which accepted commands are counted. A read counts once it is confirmed.
-pub(super) const NAMES: [&str; 8] = [
+pub(super) const NAMES: [&str; 10] = [
     "Step",
     "BeginRead",
     "ReadIndex",
@@ -22,6 +22,8 @@ pub(super) const NAMES: [&str; 8] = [
     "ForgetSnapshot",
     "LastBatch",
     "Restart",
+    "OfferStream",
+    "Acknowledge",
 ];
 
 /// A read that is not confirmed yet.

@@ -114,6 +114,8 @@ pub(super) struct Life {
     pub(super) facts: Facts,
     pub(super) deadline: Option<(Instant, Timeout)>,
     pub(super) unanswered: BTreeMap<RequestId, ApiKey>,
+    /// Those of them that offered a stream.
+    pub(super) offers: BTreeSet<RequestId>,
     /// Proposals whose fate is not known.
     pub(super) proposed: BTreeSet<ProposalId>,
     pub(super) sent: VecDeque<Sent>,
@@ -130,6 +132,7 @@ impl Life {
             facts,
             deadline,
             unanswered: BTreeMap::new(),
+            offers: BTreeSet::new(),
             proposed: BTreeSet::new(),
             sent: VecDeque::new(),
             awaited: Vec::new(),
@@ -168,6 +171,11 @@ impl Life {
         }
         for message in messages {
             match message {
+                Message::Request { id, request, .. } if id.open_fetch().is_some() => {
+                    assert!(id.open_fetch().is_some_and(|fetch| replica.awaits(fetch)));
+                    assert_eq!(replica.guards().next(), None, "acknowledges under a guard");
+                    self.on_request(replica, &request);
+                }
                 Message::Request { to, id, request } => {
                     assert!(id > self.last_correlation || !self.is_known(id), "{id:?} twice");
                     self.last_correlation = self.last_correlation.max(id);
@@ -206,7 +214,9 @@ impl Life {
             // Besides the parked Fetches, one voter change and one new target can wait for a commit.
             let waiting = &self.unanswered;
             let parked = waiting.values().filter(|api| **api == ApiKey::Fetch).count();
-            let is_bounded = parked <= self.facts.max_parked && waiting.len() - parked <= 2;
+            let streams = self.offers.len().min(replica.voters().len());
+            let is_bounded =
+                parked <= self.facts.max_parked + streams && waiting.len() - parked <= 2;
             assert!(is_bounded, "{waiting:?} wait, and for no write");
         }
     }
@@ -384,7 +394,14 @@ impl Life {
     }
 
     fn on_response(&mut self, id: RequestId, response: &Response<LogRange>) {
-        let api = self.unanswered.remove(&id).expect("asked, and not answered before");
+        let api = match id.open_fetch() {
+            Some(fetch) => self.offers.contains(&fetch).then_some(ApiKey::Fetch),
+            None => {
+                self.offers.remove(&id);
+                self.unanswered.remove(&id)
+            }
+        };
+        let api = api.expect("asked, and not answered before");
         let request = match api {
             ApiKey::DescribeQuorum => Request::DescribeQuorum,
             ApiKey::DescribeReplica => Request::DescribeReplica,

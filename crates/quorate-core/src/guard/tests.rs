@@ -103,7 +103,7 @@ fn is_observed(permission: Permission, guards: &[Guard]) -> bool {
     let mut replica = guarded(if permission == Join { 4 } else { 1 }, guards);
     let (now, later) = (Instant::default(), Instant::default() + Duration::from_secs(60));
     let mut output = Output::default();
-    let cx = &mut Context { now, output: &mut output, election_write: None };
+    let cx = &mut Context::new(now, &mut output);
     match permission {
         Replicate | Acknowledge | Join => {
             let mut role = Follower::new(NodeId(2), config(2).endpoints, later);

@@ -15,6 +15,7 @@ use crate::message::{AddVoterRequest, FetchRequest, ReplicaProgress, Via};
 use crate::quorum;
 use crate::read::Rounds;
 use crate::rpc::EndpointProbes;
+use crate::stream::Streams;
 use crate::transfer::{Transfer, TransferError};
 use crate::voters::VoterSet;
 
@@ -38,6 +39,7 @@ pub(crate) struct Leader {
     pub(crate) check_quorum_deadline: Instant,
     pub(crate) begin_quorum_deadline: Instant,
     pub(crate) parked: VecDeque<Parked>,
+    pub(crate) streams: Streams,
     pub(crate) open: OpenBatch,
     /// The end offset and size in bytes of each uncommitted batch of this epoch.
     uncommitted: VecDeque<(Offset, usize)>,
@@ -121,6 +123,8 @@ struct Progress {
     last_fetch: Option<Instant>,
     last_caught_up: Option<Instant>,
     leader_end_at_fetch: Offset,
+    /// A past log end of the leader, with its time. A replica that reaches it was caught up then.
+    past_end: Option<(Offset, Instant)>,
     /// When the replica first repeated a fetch offset although records were available; zero if it
     /// is advancing. An `Option` would make this diagnostic affect the replica's hash.
     stuck_since: Instant,
@@ -170,6 +174,7 @@ impl Leader {
             check_quorum_deadline: now + check_quorum_timeout,
             begin_quorum_deadline: now,
             parked: VecDeque::new(),
+            streams: Streams::default(),
             open: OpenBatch::default(),
             uncommitted: VecDeque::new(),
             uncommitted_bytes: 0,
@@ -195,6 +200,7 @@ impl Leader {
         request: &FetchRequest,
         log_end: Offset,
         voters: &VoterSet,
+        in_stream: bool,
     ) -> Option<Offset> {
         let (replica, offset) = (request.replica, request.offset);
         let is_voter = voters.contains(&replica);
@@ -209,12 +215,15 @@ impl Leader {
             }
             self.observers.entry(replica).or_default()
         };
+        let reached = progress.past_end.filter(|(end, _)| offset >= *end);
         if offset >= log_end {
             progress.last_caught_up = Some(now);
-        } else if progress.leader_end_at_fetch > Offset::ZERO
-            && offset >= progress.leader_end_at_fetch
-        {
-            progress.last_caught_up = progress.last_fetch;
+        } else if let Some((_, at)) = reached {
+            progress.last_caught_up = Some(at);
+        }
+        // Several acknowledgements arrive before one can cover the current log end.
+        if reached.is_some() || !in_stream {
+            progress.past_end = Some((log_end, now));
         }
         if progress.end != Some(offset) || offset >= progress.leader_end_at_fetch {
             progress.stuck_since = Instant::default();
@@ -229,6 +238,14 @@ impl Leader {
         }
         let before = progress.end.replace(offset);
         before.filter(|before| is_voter && *before > offset)
+    }
+
+    /// Whether an acknowledgement is from the directory of the voter's last Fetch, and no older.
+    pub(crate) fn continues_fetch(&self, request: &FetchRequest) -> bool {
+        self.voters.get(&request.replica.id).is_some_and(|progress| {
+            progress.directory == request.replica.directory
+                && progress.end.is_some_and(|end| end <= request.offset)
+        })
     }
 
     /// The offset of an observer's latest Fetch.
@@ -415,6 +432,7 @@ impl Leader {
     pub(crate) fn on_appended(&mut self, end: Offset, bytes: usize) {
         self.uncommitted.push_back((end, bytes));
         self.uncommitted_bytes += bytes;
+        self.streams.on_appended(end, bytes);
     }
 
     pub(crate) fn on_committed(&mut self, high_watermark: Offset) {
@@ -432,7 +450,8 @@ impl Leader {
     }
 
     pub(crate) fn has_parked_voter(&self, voters: &VoterSet) -> bool {
-        self.parked.iter().any(|parked| voters.contains(&parked.request.replica))
+        !self.streams.is_empty()
+            || self.parked.iter().any(|parked| voters.contains(&parked.request.replica))
     }
 
     /// Returns the progress of the voters and of the observers, after dropping expired observers.

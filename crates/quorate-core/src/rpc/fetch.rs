@@ -28,7 +28,7 @@ const MAX_WAIT: Duration = Duration::from_secs(30);
 ///
 /// Differs from Kafka, where a response stops at the end of a segment. A Java fetcher exits if a
 /// response exceeds its own segment size, whose minimum is 8 MiB.
-const MAX_RECORD_BYTES: u32 = 8 << 20;
+pub(crate) const MAX_RECORD_BYTES: u32 = 8 << 20;
 
 impl Replica {
     /// Responds to a Fetch, or parks it if there is nothing to return yet.
@@ -39,8 +39,7 @@ impl Replica {
         via: Via,
         request: FetchRequest,
     ) {
-        let wait = u64::try_from(request.max_wait_ms).unwrap_or(0);
-        let until = cx.now + Duration::from_millis(wait).min(MAX_WAIT);
+        let until = cx.now + max_wait(&request);
         let mut fetch = Parked { id, via, request, until };
         if fetch.request.replica.id == self.config.node {
             self.audit_own_id(cx.now, fetch.request.replica);
@@ -58,7 +57,10 @@ impl Replica {
         let outcome = self.position(&fetch.request);
         let has_missed_commit = self.may_have_missed_commit(&fetch.request);
         if let FetchOutcome::Records(_) = outcome {
-            self.acknowledge(cx, &fetch.request);
+            self.acknowledge(cx, &fetch.request, false);
+            if cx.offers_stream && self.voters.voters().contains(&fetch.request.replica) {
+                return self.open_stream(cx.now, fetch);
+            }
         } else if let Role::Leader(leader) = &mut self.role {
             leader.on_mismatch(fetch.request.replica, self.voters.voters());
         }
@@ -69,13 +71,13 @@ impl Replica {
             fetch.until = fetch.until.min(cx.now + linger);
         }
         if must_respond_now(&outcome) || fetch.until <= cx.now {
-            self.respond_to_fetch(cx, &fetch, outcome);
+            self.respond_to_fetch(cx, fetch.id, &fetch, outcome);
         } else {
             self.park(cx, fetch);
         }
     }
 
-    fn check_fetch(&self, request: &FetchRequest) -> Result<(), ErrorCode> {
+    pub(crate) fn check_fetch(&self, request: &FetchRequest) -> Result<(), ErrorCode> {
         let is_malformed = request.max_wait_ms < 0
             || request.offset.0 < 0
             || request.last_fetched_epoch.0 < 0
@@ -103,7 +105,7 @@ impl Replica {
     }
 
     /// Compares the fetcher's log with ours, and chooses records, a diverging epoch or a snapshot.
-    fn position(&self, request: &FetchRequest) -> FetchOutcome<LogRange> {
+    pub(crate) fn position(&self, request: &FetchRequest) -> FetchOutcome<LogRange> {
         let (from, epoch) = (request.offset, request.last_fetched_epoch);
         if let Some(earliest) = self.log.earliest_snapshot()
             && let Some(latest) = self.log.latest_snapshot()
@@ -139,14 +141,19 @@ impl Replica {
     }
 
     /// Records the fetcher's progress: all records below its fetch offset are durable there.
-    fn acknowledge(&mut self, cx: &mut Context<'_>, request: &FetchRequest) {
+    pub(crate) fn acknowledge(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: &FetchRequest,
+        in_stream: bool,
+    ) {
         let deadline = cx.now + self.config.check_quorum_timeout();
         if let Role::Leader(leader) = &mut self.role
             && request.replica.id.is_replica()
         {
             let voters = self.voters.voters();
             let (replica, offset) = (request.replica, request.offset);
-            let before = leader.on_fetch(cx.now, request, self.log.end(), voters);
+            let before = leader.on_fetch(cx.now, request, self.log.end(), voters, in_stream);
             leader.note_contact(replica, voters, deadline);
             if let Some(before) = before {
                 let what = format!(
@@ -208,6 +215,12 @@ impl Replica {
         if replica.id.is_replica() {
             self.release_parked(cx, |parked| parked.request.replica == replica);
         }
+        if let Role::Leader(leader) = &mut self.role
+            && !leader.streams.is_empty()
+            && self.voters.voters().contains(&replica)
+        {
+            leader.streams.end(cx.now, replica.id);
+        }
     }
 
     /// Completes the parked Fetches for which the log now has records.
@@ -223,7 +236,12 @@ impl Replica {
 
     pub(crate) fn parked_deadline(&self) -> Option<Instant> {
         match &self.role {
-            Role::Leader(leader) => leader.parked.iter().map(|parked| parked.until).min(),
+            Role::Leader(leader) => leader
+                .parked
+                .iter()
+                .map(|parked| parked.until)
+                .chain(leader.streams.deadline())
+                .min(),
             _ => None,
         }
     }
@@ -248,14 +266,15 @@ impl Replica {
         }
     }
 
-    fn complete_fetch(&mut self, cx: &mut Context<'_>, fetch: &Parked) {
+    pub(crate) fn complete_fetch(&mut self, cx: &mut Context<'_>, fetch: &Parked) {
         let outcome = self.position(&fetch.request);
-        self.respond_to_fetch(cx, fetch, outcome);
+        self.respond_to_fetch(cx, fetch.id, fetch, outcome);
     }
 
-    fn respond_to_fetch(
+    pub(crate) fn respond_to_fetch(
         &mut self,
         cx: &mut Context<'_>,
+        id: RequestId,
         fetch: &Parked,
         outcome: FetchOutcome<LogRange>,
     ) {
@@ -266,7 +285,7 @@ impl Replica {
             log_start: Some(self.log.start()),
             outcome,
         };
-        self.outbox.respond(cx, fetch.id, Response::Fetch(response));
+        self.outbox.respond(cx, id, Response::Fetch(response));
     }
 
     /// Rejects a parked Fetch because this replica is no longer the leader.
@@ -325,6 +344,10 @@ impl Replica {
             self.learn_membership(cx, before);
         }
     }
+}
+
+pub(crate) fn max_wait(request: &FetchRequest) -> Duration {
+    Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(MAX_WAIT)
 }
 
 /// Whether the outcome has records, a diverging epoch or a snapshot id, and so is sent at once.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use quorate_core::command::Command;
 use quorate_core::io::{
     Content, CorrelationId, Destination, ElectionState, Input, Message, Output, ProposalId,
     ReceivedSnapshot, RequestId, StorageTrouble, Timeout, Write, WriteId,
@@ -234,10 +235,14 @@ impl Harness {
     }
 
     fn step_once(&mut self, input: Input) -> Result<(), String> {
+        self.handle(Command::Step(input))
+    }
+
+    fn handle(&mut self, command: Command) -> Result<(), String> {
         let now = self.now;
         let replica = self.replica.as_mut().ok_or("there is no replica")?;
         let mut output = Output::default();
-        replica.step(now, input, &mut output);
+        replica.handle(now, command, &mut output);
         self.take(output)?;
         self.print_results()
     }
@@ -312,6 +317,9 @@ impl Harness {
 
     fn take_message(&mut self, message: Message) -> Result<(), String> {
         match message {
+            Message::Request { to, id, request } if id.open_fetch().is_some() => {
+                self.line(print::outgoing(&to, &request, false) + " (ack)");
+            }
             Message::Request { to, id, request } => {
                 // Which server is asked for the leader is chance.
                 let searches = matches!(request, Request::Fetch(_)) && self.leader() != Some(to.id);
@@ -322,8 +330,12 @@ impl Harness {
                 self.asked.push((to.id, id, request));
             }
             Message::Response { id, response } => {
-                let asker = self.askers.remove(&id).ok_or("a request is answered twice")?;
-                self.line(format!("-> {asker:<3} {}", print::response(&response)));
+                let (asker, kind) = match id.open_fetch() {
+                    Some(fetch) => (self.askers.get(&fetch).cloned(), " (push)"),
+                    None => (self.askers.remove(&id), ""),
+                };
+                let asker = asker.ok_or("a request is answered twice")?;
+                self.line(format!("-> {asker:<3} {}{kind}", print::response(&response)));
             }
         }
         Ok(())
@@ -331,10 +343,11 @@ impl Harness {
 
     fn receive(&mut self, words: &mut Words) -> Result<(), String> {
         let from = words.next()?;
-        if from == "reply" || from == "late" {
+        if matches!(&*from, "reply" | "late" | "push") {
             let to = words.next()?;
             let age = usize::from(from == "late");
             let (to, id, request) = self.asked_of(&to, age)?;
+            let id = if from == "push" { id.in_stream() } else { id };
             let response = peers::answer(self, to, &request, words)?;
             return self.step(Input::Response { id, response });
         }
@@ -352,7 +365,17 @@ impl Harness {
             words.text("via").map_or(listener(), |name| quorate_core::ListenerName::new(&name));
         let is_fetch = matches!(request, Request::Fetch(_));
         self.askers.insert(id, from);
-        self.step(Input::Request { id, via: Via(listener), request })?;
+        let (via, is_offer, is_ack) = (Via(listener), words.flag("offer"), words.flag("ack"));
+        let command = match request {
+            Request::Fetch(request) if is_offer => Command::OfferStream { id, via, request },
+            Request::Fetch(request) if is_ack => {
+                self.askers.remove(&id);
+                Command::Acknowledge(request)
+            }
+            request => Command::Step(Input::Request { id, via, request }),
+        };
+        self.handle(command)?;
+        self.settle()?;
         if self.out.is_empty() && self.askers.contains_key(&id) {
             self.line(if is_fetch { "(parked)".into() } else { "(held)".into() });
         }

@@ -18,6 +18,7 @@ use crate::service::{ApiSpec, Authorizer, Context, Service, ServiceEvent, Servic
 use crate::{CommittedBatch, Leadership, SnapshotReader, SnapshotRecords, StateMachine};
 
 /// The number of writers that a leader remembers in one epoch. It resigns rather than forget one.
+/// Each start of a node counts as up to 32 writers, one for each request that it has in flight.
 const MAX_WRITERS: usize = 1 << 16;
 /// The largest batch, and space for the lengths of its records.
 const MAX_REQUEST_BYTES: usize = 9 << 20;

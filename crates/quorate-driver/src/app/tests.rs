@@ -268,3 +268,24 @@ fn a_command_that_json_cannot_restore_is_refused() {
     assert!(Proposal::command(&Ratio(0.5), None).is_ok());
     assert!(matches!(Proposal::command(&Ratio(f64::NAN), None), Err(WriteError::Invalid(_))));
 }
+
+#[test]
+fn requests_in_flight_together_are_appended_once_each_in_any_order() {
+    let (mut leader, mut writer, epoch) = (Fixture::new(), writer([]), Epoch(1));
+    leader.lead(epoch);
+    let (mut busy, mut requests) = (0, Vec::new());
+    for token in 0..33 {
+        writer.submit(Proposal::command(&1_u32, None).unwrap(), Instant::default(), token);
+        requests.extend(writer.next_request_beside(epoch, busy).inspect(|it| busy |= 1 << it.0));
+    }
+    assert_eq!(requests.len(), 32);
+    // Only the last one arrives before the connection breaks.
+    assert_eq!(leader.call(&requests[31].1).1, 1);
+    let mut appended = Vec::new();
+    while let Some((slot, request)) = writer.next_request_beside(epoch, 0) {
+        let (response, count) = leader.call(&request);
+        assert!(writer.on_response_in(slot, &response));
+        appended.push(count);
+    }
+    assert_eq!(appended, [&[1; 31][..], &[0, 1]].concat());
+}

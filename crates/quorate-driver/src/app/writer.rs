@@ -38,8 +38,8 @@ pub struct Writer<T, R> {
     unsent: BTreeSet<u64>,
     applied_epoch: Epoch,
     last_request: u64,
-    /// The forwarded request that has no response yet.
-    request: Option<Request>,
+    /// The forwarded requests that have no response yet, oldest first.
+    requests: Vec<Request>,
     finished: Vec<Finished<T, R>>,
     is_stopped: bool,
 }
@@ -58,6 +58,8 @@ struct Write<T> {
 
 #[derive(Debug)]
 struct Request {
+    /// The leader takes each slot for a writer of its own, with one request at a time.
+    slot: u32,
     batch: Batch,
     envelope: EnvelopeRequest,
     is_retry: bool,
@@ -83,7 +85,7 @@ impl<T, R> Writer<T, R> {
             unsent: BTreeSet::new(),
             applied_epoch: Epoch(0),
             last_request: 0,
-            request: None,
+            requests: Vec::new(),
             finished: Vec::new(),
             is_stopped: false,
         }
@@ -113,7 +115,7 @@ impl<T, R> Writer<T, R> {
 
     /// Whether there is anything to send to the leader of `epoch`.
     pub fn has_work(&self, epoch: Epoch) -> bool {
-        let must_retry = self.request.as_ref().is_some_and(|request| request.batch.epoch == epoch);
+        let must_retry = self.requests.iter().any(|request| request.batch.epoch == epoch);
         epoch >= self.applied_epoch && (must_retry || !self.unsent.is_empty())
     }
 
@@ -151,26 +153,47 @@ impl<T, R> Writer<T, R> {
     /// Returns the request for the leader of `epoch`, on any other node. It is the same request
     /// until there is a [response](Writer::on_response), and the leader appends it once.
     pub fn next_request(&mut self, epoch: Epoch) -> Option<EnvelopeRequest> {
-        if let Some(request) = self.request.as_mut().filter(|request| request.batch.epoch == epoch)
-        {
+        self.next_request_beside(epoch, !1).map(|(_, request)| request)
+    }
+
+    /// Like [`Writer::next_request`], while the slots whose bits are set in `busy` have a request in
+    /// flight. Also returns the slot of the new request.
+    #[doc(hidden)]
+    pub fn next_request_beside(
+        &mut self,
+        epoch: Epoch,
+        busy: u32,
+    ) -> Option<(u32, EnvelopeRequest)> {
+        let is_due = |it: &&mut Request| it.batch.epoch == epoch && busy & (1 << it.slot) == 0;
+        if let Some(request) = self.requests.iter_mut().find(is_due) {
             request.is_retry = true;
-            return Some(request.envelope.clone());
+            return Some((request.slot, request.envelope.clone()));
         }
+        let slot = Some(busy.trailing_ones()).filter(|slot| *slot < u32::BITS)?;
         let (batch, records) = self.next_batch(epoch)?;
         self.last_request += 1;
-        let (cluster, writer, number) = (self.cluster.clone(), self.id, self.last_request);
+        let (cluster, writer, number) =
+            (self.cluster.clone(), self.id ^ u64::from(slot), self.last_request);
         let forward = Forward { cluster, epoch, writer, number, records };
         let envelope = forward.encode().expect("the fields are smaller than 4 GiB");
-        self.request = Some(Request { batch, envelope: envelope.clone(), is_retry: false });
-        Some(envelope)
+        self.requests.retain(|request| request.slot != slot);
+        self.requests.push(Request { slot, batch, envelope: envelope.clone(), is_retry: false });
+        Some((slot, envelope))
     }
 
     /// Passes in the response to the last request. Returns `false` if the next one must back off.
     pub fn on_response(&mut self, response: &EnvelopeResponse) -> bool {
+        self.on_response_in(0, response)
+    }
+
+    /// Like [`Writer::on_response`], for the request in this slot.
+    #[doc(hidden)]
+    pub fn on_response_in(&mut self, slot: u32, response: &EnvelopeResponse) -> bool {
         let error = ErrorCode(response.error_code);
         // After a refused retry, the first attempt may still arrive and be appended.
-        let is_final = |request: &mut Request| error == ErrorCode::NONE || !request.is_retry;
-        let Some(Request { batch, .. }) = self.request.take_if(is_final) else { return false };
+        let is_final = |it: &Request| it.slot == slot && (error == ErrorCode::NONE || !it.is_retry);
+        let Some(index) = self.requests.iter().position(is_final) else { return false };
+        let batch = self.requests.remove(index).batch;
         match error {
             ErrorCode::NONE => {
                 let mut data = response.response_data.as_deref().unwrap_or_default();
@@ -231,10 +254,8 @@ impl<T, R> Writer<T, R> {
         }
         // A request that nobody waits for must not hold up later writes. If it still arrives after
         // the next one, the leader ignores it.
-        let is_over = |number| !self.writes.contains_key(number);
-        if self.request.as_ref().is_some_and(|request| request.batch.numbers.iter().all(is_over)) {
-            self.request = None;
-        }
+        let is_awaited = |number: &u64| self.writes.contains_key(number);
+        self.requests.retain(|request| request.batch.numbers.iter().any(is_awaited));
     }
 
     /// Fails all writes, including later ones.
@@ -251,7 +272,7 @@ impl<T, R> Writer<T, R> {
             return;
         }
         self.applied_epoch = epoch;
-        self.request.take_if(|request| request.batch.epoch < epoch);
+        self.requests.retain(|request| request.batch.epoch >= epoch);
         let mut unknown = Vec::new();
         for (number, write) in &mut self.writes {
             if write.sent.take_if(|sent| *sent < epoch).is_none() {

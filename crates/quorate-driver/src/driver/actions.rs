@@ -9,6 +9,7 @@ use quorate_core::transfer::{TransferError, Transferred};
 use quorate_core::{Endpoint, Instant, Offset};
 use quorate_rpc::create_snapshot::SnapshotAnswer;
 use quorate_rpc::extension::{ExtensionRequest, ExtensionResponse};
+use quorate_rpc::stream::Mark;
 use quorate_storage::StoreWrite;
 
 use super::{LeaderCall, NotTaken, ReadError};
@@ -36,6 +37,17 @@ pub trait Replies {
     fn is_snapshot_closed(reply: &Self::Snapshot) -> bool;
     /// Whether the sender of a CreateSnapshot request has disconnected.
     fn is_create_snapshot_closed(reply: &Self::CreateSnapshot) -> bool;
+
+    /// The part that a Fetch plays in a stream.
+    #[doc(hidden)]
+    fn mark(_: &Self::Request) -> Option<Mark> {
+        None
+    }
+    /// The token for one push, if the request offers a stream.
+    #[doc(hidden)]
+    fn for_push(_: &Self::Request) -> Option<Self::Request> {
+        None
+    }
 }
 
 /// Work for the owner of a driver, who drains each list in order. No item waits for another.
@@ -112,6 +124,9 @@ pub struct Step {
     pub now: Instant,
     /// The input, or `None` for the replica's start.
     pub input: Option<Input>,
+    /// The part that the input, a Fetch, plays in a stream.
+    #[doc(hidden)]
+    pub mark: Option<Mark>,
     /// The output of this step alone.
     pub output: Output,
     /// The writes of the output, encoded.

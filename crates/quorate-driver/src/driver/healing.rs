@@ -151,9 +151,12 @@ impl<R: Replies> Driver<R> {
     /// Whether to close the directory, open it again and call [`Driver::on_reopened`]. Ask at the
     /// end of a turn, and pass in nothing in between.
     pub fn must_reopen(&self) -> bool {
+        self.wants_reopen() && self.replica.can_restart()
+    }
+
+    pub(super) fn wants_reopen(&self) -> bool {
         self.health.healing.as_ref().is_some_and(|healing| healing.attempts > SNAPSHOT_ATTEMPTS)
             && (self.replica.responding_leader().is_some() || self.health.blocks_truncation)
-            && self.replica.can_restart()
             && self.snapshots.requests.writing_since().is_none()
             && !self.is_stopping()
     }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::Instant;
 use quorate_core::io::{Input, RequestId};
-use quorate_core::message::{LogRange, Request, Response, Via};
+use quorate_core::message::{FetchOutcome, LogRange, Request, Response, Via};
+use quorate_rpc::stream::Mark;
 
 use super::{Driver, Replies};
 use crate::cold::{ColdRead, Source};
@@ -16,6 +17,7 @@ pub(super) struct PendingRequest<T> {
     reply: T,
     is_observer: bool,
     is_catching_up: bool,
+    has_pushed: bool,
 }
 
 impl<R: Replies> Driver<R> {
@@ -29,8 +31,12 @@ impl<R: Replies> Driver<R> {
             _ => false,
         };
         let is_catching_up = self.track_fetcher(now, &request);
-        self.requests.insert(id, PendingRequest { reply, is_observer, is_catching_up });
-        self.step(now, Input::Request { id, via, request });
+        let mark = R::mark(&reply).filter(|mark| self.limits.pipelining || *mark != Mark::Offer);
+        if mark != Some(Mark::Acknowledgement) {
+            let pending = PendingRequest { reply, is_observer, is_catching_up, has_pushed: false };
+            self.requests.insert(id, pending);
+        }
+        self.step_marked(now, Input::Request { id, via, request }, mark);
     }
 
     /// Takes back a read that the [`ColdReader`](crate::cold::ColdReader) has finished.
@@ -84,7 +90,11 @@ impl<R: Replies> Driver<R> {
         id: RequestId,
         response: Response<LogRange>,
     ) {
-        let Some(PendingRequest { reply, is_observer, is_catching_up }) = self.requests.remove(&id)
+        if let Some(fetch) = id.open_fetch() {
+            return self.push(now, fetch, response);
+        }
+        let Some(PendingRequest { reply, is_observer, is_catching_up, .. }) =
+            self.requests.remove(&id)
         else {
             return self.respond_to_service(id, &response);
         };
@@ -94,6 +104,29 @@ impl<R: Replies> Driver<R> {
         };
         if let Some((reply, response)) = immediate {
             self.respond(now, reply, response, is_observer);
+        }
+    }
+
+    /// Sends a push from memory. One that needs the disk becomes the final response, because later
+    /// pushes would overtake it. The replica's remaining messages in that stream are dropped.
+    fn push(&mut self, now: Instant, fetch: RequestId, response: Response<LogRange>) {
+        let Some(pending) = self.requests.get_mut(&fetch) else { return };
+        match self.log.fill(response) {
+            Filled::Ready(response, records) => {
+                pending.has_pushed = true;
+                let push = R::for_push(&pending.reply).map(|reply| (reply, response, records));
+                self.actions.responses.extend(push);
+            }
+            Filled::Cold(_, mut response) | Filled::Slice(_, mut response) => {
+                // The records of a final response begin at an offset that the follower has named.
+                if let Response::Fetch(fetch) = &mut response
+                    && let FetchOutcome::Records(range) = &mut fetch.outcome
+                    && pending.has_pushed
+                {
+                    range.to = range.from;
+                }
+                self.route_response(now, fetch, response);
+            }
         }
     }
 

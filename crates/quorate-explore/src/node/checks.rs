@@ -17,6 +17,7 @@ impl Node {
     pub(super) fn check_request(
         &mut self,
         request: &Request,
+        in_stream: bool,
         cluster: &Cluster,
         batches: &Batches,
     ) -> Result<(), String> {
@@ -65,7 +66,7 @@ impl Node {
                         fetch.offset, fetch.last_fetched_epoch
                     ));
                 }
-                if self.asked.values().any(|(_, is_fetch)| *is_fetch) {
+                if !in_stream && self.asked.values().any(|(_, is_fetch)| *is_fetch) {
                     return Err("has two Fetches in flight".into());
                 }
             }

@@ -40,6 +40,7 @@ pub struct Builder<A> {
     snapshot_bytes: Option<u64>,
     max_sessions: u32,
     max_format: u8,
+    pipelining: bool,
     digest_interval: Duration,
     connector: Connector,
     security: Option<ListenerSecurity>,
@@ -60,6 +61,7 @@ impl<A: App> Builder<A> {
             snapshot_bytes: None,
             max_sessions: 10_000,
             max_format: LATEST_FORMAT,
+            pipelining: true,
             digest_interval: Duration::from_secs(60),
             connector: Connector::default(),
             security: None,
@@ -154,6 +156,12 @@ impl<A: App> Builder<A> {
         Builder { digest_interval, ..self }
     }
 
+    /// Sets whether a leader sends records without waiting for the acknowledgement of earlier ones.
+    /// It is on by default, and takes effect between two voters that both have it on.
+    pub fn pipelining(self, is_enabled: bool) -> Self {
+        Builder { pipelining: is_enabled, ..self }
+    }
+
     /// Sets how this node connects to the others. The default is plaintext.
     pub fn connector(self, connector: Connector) -> Self {
         Builder { connector, ..self }
@@ -225,6 +233,7 @@ impl<A: App> Builder<A> {
             && config.snapshots.bytes_between == MIN_SNAPSHOT_INTERVAL_BYTES;
         let mut builder = Node::builder(directory, config).connector(self.connector.clone());
         builder.limits.scales_snapshot_interval = is_scaled;
+        builder.limits.pipelining = self.pipelining;
         if let Some(security) = self.security {
             builder = builder.listener_security(ListenerName::new(LISTENER), security);
         }

@@ -1,7 +1,8 @@
 //! The task that sends a node's writes to the leader. It runs on the driver's thread, which has to
 //! wake up for a write anyway, and it ends with the node.
 
-use std::sync::Arc;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_core::config::Config;
@@ -9,20 +10,35 @@ use quorate_core::{Epoch, ListenerName, NodeId};
 use quorate_driver::app::{Reports, Writer};
 use quorate_driver::{LeaderToken, Leadership, Outcome};
 use quorate_network::{Client, Connector};
-use tokio::time::{sleep, timeout};
+use quorate_wire::message::EnvelopeRequest;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::link::Link;
+use super::pace::Pace;
 use crate::Handle;
 
 const BACKOFF: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
-/// After a smaller batch, the leader's next one waits for its commit. A batch costs about the same
-/// CPU time whatever its size, so the writes that arrive meanwhile are cheaper together.
+/// After a smaller batch, the leader's next one may wait for it; see [`Pace`].
 const PIPELINED_BYTES: usize = 64 << 10;
-/// Limits that wait. On a slow network, it would cost the waiting writes another round trip.
+/// Limits that wait.
 const MAX_LINGER: Duration = Duration::from_millis(3);
+/// With this many bytes of forwarded writes in flight, further ones wait.
+const MAX_FORWARDED_BYTES: usize = 1 << 20;
+/// Half of the writer's slots. The other half is spread over a round trip, so that a burst cannot
+/// make later writes wait for all of it.
+const UNPACED_SLOTS: u32 = 16;
 /// The time for which a shutdown waits for unfinished writes.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A forwarded request that awaits its response.
+struct InFlight {
+    slot: u32,
+    /// Its correlation id and version.
+    id: (i32, i16),
+    bytes: usize,
+    sent: Instant,
+}
 
 pub(super) struct Sender<R> {
     pub(super) link: Arc<Link<R>>,
@@ -141,6 +157,7 @@ impl<R: Send + 'static> Sender<R> {
     async fn append(&self, token: LeaderToken) {
         // The log of a new cluster begins with its format, which decides how commands are decoded.
         drop(self.handle.applied().wait_for(|_| !self.reports.is_new_cluster()).await);
+        let pace = Arc::new(Mutex::new(Pace::new(Instant::now())));
         loop {
             self.wait_for_work(token.epoch()).await;
             let Some((batch, records)) = self.link.writer().next_batch(token.epoch()) else {
@@ -149,56 +166,108 @@ impl<R: Send + 'static> Sender<R> {
             };
             let is_small = records.iter().map(bytes::Bytes::len).sum::<usize>() < PIPELINED_BYTES;
             let (outcome, link) = (self.handle.append(&token, records), self.link.clone());
+            let (began, measured) = (Instant::now(), pace.clone());
             // The writer learns of every other outcome from the log.
             let ended = tokio::spawn(async move {
                 if let Outcome::NotAppended(_) = outcome.await {
                     sleep(BACKOFF).await;
                     link.update(|writer| writer.on_not_appended(&batch));
+                } else {
+                    lock(&measured).record(began, Instant::now());
                 }
             });
-            if is_small {
+            if is_small && lock(&pace).should_wait() {
                 drop(timeout(MAX_LINGER, ended).await);
             }
         }
     }
 
-    /// Keeps one request in flight. The writes that arrive meanwhile share the next one.
     async fn forward(&self, epoch: Epoch, leader: NodeId) {
-        let (mut client, mut backoff, mut timeout) = (None, BACKOFF, self.request_timeout);
+        let (mut backoff, mut timeout) = (BACKOFF, self.request_timeout);
         loop {
             self.wait_for_work(epoch).await;
-            match self.send(epoch, leader, timeout, &mut client).await {
-                Ok(true) => (backoff, timeout) = (BACKOFF, self.request_timeout),
-                Ok(false) => sleep(BACKOFF).await,
-                Err(error) => {
-                    if backoff < MAX_BACKOFF && backoff * 2 >= MAX_BACKOFF {
-                        tracing::warn!(%leader, ?error, "cannot forward writes to the leader");
-                    }
-                    client = None;
-                    // A large request on a slow link needs more time.
-                    timeout = timeout.max(self.link.timeout.min(timeout * 2));
-                    sleep(backoff).await;
-                    backoff = MAX_BACKOFF.min(backoff * 2);
-                }
+            let mut has_succeeded = false;
+            let Err(error) = self.send(epoch, leader, timeout, &mut has_succeeded).await;
+            if has_succeeded {
+                (backoff, timeout) = (BACKOFF, self.request_timeout);
             }
+            if backoff < MAX_BACKOFF && backoff * 2 >= MAX_BACKOFF {
+                tracing::warn!(%leader, ?error, "cannot forward writes to the leader");
+            }
+            // A large request on a slow link needs more time.
+            timeout = timeout.max(self.link.timeout.min(timeout * 2));
+            sleep(backoff).await;
+            backoff = MAX_BACKOFF.min(backoff * 2);
         }
     }
 
-    /// Connects before it takes writes, so that they do not become doubtful if the leader is down.
+    /// Forwards writes on one connection until it fails. Connects before it takes writes, so that
+    /// they do not become doubtful if the leader is down.
     async fn send(
         &self,
         epoch: Epoch,
         leader: NodeId,
         timeout: Duration,
-        client: &mut Option<Client>,
-    ) -> Result<bool, String> {
-        let client = match client {
-            Some(client) => client,
-            None => client.insert(self.connect(leader, timeout).await?),
-        };
-        let Some(request) = self.link.writer().next_request(epoch) else { return Ok(true) };
-        let (response, _) = client.call(&request).await.map_err(|error| error.to_string())?;
-        Ok(self.link.update(|writer| writer.on_response(&response)))
+        has_succeeded: &mut bool,
+    ) -> Result<std::convert::Infallible, String> {
+        let mut client = self.connect(leader, timeout).await?;
+        let (mut in_flight, mut received) = (VecDeque::<InFlight>::new(), Instant::now());
+        let (mut pace, mut is_accepted) = (Pace::new(received), false);
+        loop {
+            let busy = in_flight.iter().fold(0_u32, |busy, it| busy | 1 << it.slot);
+            let bytes: usize = in_flight.iter().map(|it| it.bytes).sum();
+            let has_room = is_accepted && bytes < MAX_FORWARDED_BYTES;
+            let may_send = busy == 0 || has_room && !pace.should_wait() && !client.must_renew();
+            let last = in_flight.back().filter(|_| busy.count_ones() >= UNPACED_SLOTS);
+            let send_at = last.map(|last| last.sent + pace.average() / UNPACED_SLOTS);
+            let response = async {
+                let oldest = in_flight.front()?;
+                let deadline = oldest.sent.max(received) + timeout;
+                let response =
+                    timeout_at(deadline, client.receive::<EnvelopeRequest>(oldest.id)).await;
+                Some((oldest.slot, oldest.sent, response))
+            };
+            tokio::select! {
+                biased;
+                Some((slot, sent, response)) = response => {
+                    let response = response.map_err(|_| format!("no response within {timeout:?}"))?;
+                    let response = response.map_err(|error| error.to_string())?;
+                    in_flight.pop_front();
+                    received = Instant::now();
+                    pace.record(sent, received);
+                    is_accepted = self.link.update(|writer| writer.on_response_in(slot, &response));
+                    *has_succeeded |= is_accepted;
+                    if !is_accepted && in_flight.is_empty() {
+                        sleep(BACKOFF).await;
+                    }
+                }
+                (slot, request) = self.next_request(epoch, busy, send_at), if may_send => {
+                    if busy == 0 {
+                        client.renew().await.map_err(|error| error.to_string())?;
+                    }
+                    let id = client.send(&request).await.map_err(|error| error.to_string())?;
+                    let (bytes, sent) = (request.request_data.len(), Instant::now());
+                    in_flight.push_back(InFlight { slot, id, bytes, sent });
+                }
+            }
+        }
+    }
+
+    async fn next_request(
+        &self,
+        epoch: Epoch,
+        busy: u32,
+        send_at: Option<Instant>,
+    ) -> (u32, EnvelopeRequest) {
+        if let Some(at) = send_at {
+            sleep_until(at).await;
+        }
+        loop {
+            if let Some(request) = self.link.writer().next_request_beside(epoch, busy) {
+                return request;
+            }
+            self.link.unsent.notified().await;
+        }
     }
 
     pub(super) async fn connect(
@@ -215,6 +284,10 @@ impl<R: Send + 'static> Sender<R> {
         let client = Client::connect_with(&self.connector, endpoint, &client_id, timeout);
         client.await.map_err(|error| error.to_string())
     }
+}
+
+fn lock(pace: &Mutex<Pace>) -> MutexGuard<'_, Pace> {
+    pace.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl<R> Drop for Sender<R> {

@@ -5,6 +5,7 @@ mod disks;
 mod handover;
 mod hazards;
 mod host;
+mod pipelining;
 mod quorum;
 mod reads;
 mod safeguards;

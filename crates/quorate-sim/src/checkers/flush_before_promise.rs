@@ -8,7 +8,7 @@ use crate::facts::{Facts, Seen};
 
 pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
     let Seen::Sent { node, message, .. } = seen else { return Ok(()) };
-    let Message::Request { request: Request::Fetch(fetch), .. } = message else {
+    let Message::Request { request: Request::Fetch(fetch), id, .. } = message else {
         return Ok(());
     };
     if !fetch.replica.id.is_replica() {
@@ -18,8 +18,12 @@ pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
     let node = &facts.nodes[*node];
     let durable = (node.durable.end(), node.durable.last_epoch());
     let asked = (fetch.offset, fetch.last_fetched_epoch);
-    // A Fetch must start at the durable end of the log.
-    ensure(asked == durable, || {
+    // A Fetch must start at the durable end of the log. In a stream, the disk may have moved on.
+    let is_below = || {
+        let last = node.durable.log[..node.durable.count_below(fetch.offset)].last();
+        id.open_fetch().is_some() && last.is_some_and(|batch| (batch.end, batch.epoch) == asked)
+    };
+    ensure(asked == durable || is_below(), || {
         format!(
             "n{} fetches at {}@{}, durable is {}@{}",
             node.id, asked.0, asked.1, durable.0, durable.1

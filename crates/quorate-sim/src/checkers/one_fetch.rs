@@ -26,6 +26,12 @@ impl Checker for OneFetch {
                     // A probe brings no records.
                     return Ok(());
                 }
+                if let Some(fetch) = id.open_fetch() {
+                    let is_open = self.under_way.get(node).is_some_and(|(open, _)| *open == fetch);
+                    return ensure(is_open, || {
+                        format!("n{} acknowledges outside a stream", node + 1)
+                    });
+                }
                 // By its own clock: an answer that is late is given up.
                 let now = facts.nodes[*node].local;
                 let before = self.under_way.insert(*node, (*id, now));

@@ -12,6 +12,7 @@ use quorate_driver::cold::ColdRead;
 use quorate_driver::driver::StopReason;
 use quorate_rpc::ApiKey;
 use quorate_rpc::server::{Decoded, decode_request};
+use quorate_rpc::stream::mark_of;
 
 use super::apply::observe_applier;
 use super::network::joined;
@@ -134,7 +135,14 @@ impl<W: Workload> World<'_, W> {
             Inbound::Answer { from, id, response } => {
                 self.observe(&Seen::Ended { node, id });
                 let is_valid = response.is_ok();
+                let open = id.open_fetch().filter(|fetch| driver.replica().awaits(*fetch));
+                if id.open_fetch().is_some() {
+                    self.counters.hit_extra(open.map_or(Extra::PushAbandoned, |_| Extra::Pushed));
+                }
                 driver.on_response(now, node_id(from), id, response);
+                if let Some(id) = open.filter(|fetch| !driver.replica().awaits(*fetch)) {
+                    self.observe(&Seen::Ended { node, id });
+                }
                 let input = driver.actions().steps.first().and_then(|step| step.input.as_ref());
                 if is_valid
                     && matches!(input, Some(Input::Response { response: Err(_), .. }))
@@ -194,6 +202,7 @@ impl<W: Workload> World<'_, W> {
         from: Asker,
     ) {
         self.digest.add_bytes(&frame);
+        let mark = mark_of(&frame);
         let (request, format) = match decode_request(frame, &process.context) {
             Ok(Decoded::Request(request, format)) => (request, format),
             // A leader asks a new voter for its supported versions.
@@ -216,8 +225,15 @@ impl<W: Workload> World<'_, W> {
         };
         process.watch.last_reply += 1;
         let socket = Rc::downgrade(&self.links.of(from.node, node).socket);
-        let reply =
-            Reply { number: process.watch.last_reply, to: from, format, is_observer, socket };
+        let reply = Reply {
+            number: process.watch.last_reply,
+            to: from,
+            format,
+            is_observer,
+            mark,
+            is_push: false,
+            socket,
+        };
         let now = self.local(node, process);
         process.driver.on_request(now, Via(listener()), request, reply.clone());
         self.check_steps(node, process, Some(reply));
@@ -243,8 +259,8 @@ impl<W: Workload> World<'_, W> {
         let writes = process.driver.actions().writes.drain(..);
         process.waiting.extend(writes.filter(|_| !process.store_failed));
         self.begin_commit(node, process);
-        for (to, id, request) in process.driver.actions().requests.drain(..) {
-            self.ask(node, &to, id, &request);
+        for (to, id, request) in take(&mut process.driver.actions().requests) {
+            self.ask(node, &to, id, &request, process.driver.uses_stream(to.id, id));
         }
         self.dispatch_responses(node, process);
         for (proposal, outcome) in process.driver.actions().outcomes.drain(..) {
@@ -256,12 +272,12 @@ impl<W: Workload> World<'_, W> {
 
     fn dispatch_responses(&mut self, node: usize, process: &mut Process<W::Machine>) {
         for (reply, response, records) in process.driver.actions().responses.drain(..) {
-            process.watch.held.retain(|held| held.number != reply.number);
+            process.watch.on_responded(&reply);
             self.observe(&Seen::Responded { node, reply: &reply, records: &records });
             self.respond(node, &process.context, &reply, &response, records);
         }
         for read in take(&mut process.driver.actions().reads) {
-            process.watch.held.retain(|held| held.number != read.reply().number);
+            process.watch.on_responded(read.reply());
             process.watch.observer_reads += usize::from(read.reply().is_observer);
             self.count(Count::ColdRead);
             let (from, to) = if self.quiet.is_some() { (50, 1000) } else { self.plan.disk.read };

@@ -5,9 +5,10 @@ use std::rc::Rc;
 use bytes::{Bytes, BytesMut};
 use quorate_core::io::{CorrelationId, Destination};
 use quorate_core::message::{LogRange, Request, Response, Unreachable};
-use quorate_rpc::api_of;
 use quorate_rpc::client::{Origin, decode_response, encode_request};
 use quorate_rpc::server::{ServerContext, encode_response};
+use quorate_rpc::stream::{Mark, is_push, mark_push, mark_request};
+use quorate_rpc::{ApiKey, api_of};
 use quorate_wire::frame::SIZE_LEN;
 
 use super::members::is_tool;
@@ -119,6 +120,7 @@ impl<W: Workload> World<'_, W> {
         destination: &Destination,
         id: CorrelationId,
         request: &Request,
+        uses_stream: bool,
     ) {
         let to = index_of(&destination.endpoint);
         let boot = self.machines[node].boot;
@@ -129,15 +131,22 @@ impl<W: Workload> World<'_, W> {
         let asker = Asker { node, boot, id, api, version };
         let mut random = self.draw_message(node, to);
         let connection = self.links.of(node, to).connection;
-        self.flights.insert((node, boot, id), Flight { to, connection });
+        if id.open_fetch().is_none() {
+            self.flights.insert((node, boot, id), Flight { to, connection, last_push: 0 });
+        }
         let origin = Origin { client_id: "raft-client", cluster_id: CLUSTER };
         let correlation = i32::try_from(id.0).unwrap_or(0);
-        let Ok(slices) = encode_request(request, version, correlation, &origin) else {
+        let Ok(mut slices) = encode_request(request, version, correlation, &origin) else {
             let frame = Err(Unreachable::UnsupportedVersion);
             return self.after(20, Happening::Answer { to: asker, from: to, frame });
         };
         if version < ours {
             self.count(Count::OldVersion);
+        } else if uses_stream && api == ApiKey::Fetch {
+            mark_request(
+                &mut slices,
+                id.open_fetch().map_or(Mark::Offer, |_| Mark::Acknowledgement),
+            );
         }
         let frame = joined(&slices);
         if matches!(request, Request::Fetch(_)) {
@@ -198,7 +207,7 @@ impl<W: Workload> World<'_, W> {
             .map(|((_, _, id), _)| *id)
             .collect();
         for id in lost {
-            let api = quorate_rpc::ApiKey::Vote;
+            let api = ApiKey::Vote;
             let asker = Asker { node: from, boot, id, api, version: 0 };
             let frame = Err(Unreachable::Reset);
             self.after(30, Happening::Answer { to: asker, from: to, frame });
@@ -244,10 +253,13 @@ impl<W: Workload> World<'_, W> {
         let to = reply.to;
         let wall = self.machines[node].clock.wall_ms(self.now);
         let encoded = encode_response(reply.format, response, records, context, wall);
-        let slices = match encoded {
+        let mut slices = match encoded {
             Ok(slices) => slices,
             Err(error) => return self.fail("codec", error.to_string()),
         };
+        if reply.is_push {
+            mark_push(&mut slices);
+        }
         let id = quorate_core::io::RequestId(0);
         let response = response.clone();
         let text = || trace::message(&quorate_core::io::Message::Response { id, response });
@@ -267,10 +279,23 @@ impl<W: Workload> World<'_, W> {
         let mut random = self.draw_message(node, to.node);
         let fate = self.fate(node, to.node, &mut random);
         let lost = matches!(fate, Fate::Lost);
+        let is_push = to.api == ApiKey::Fetch && is_push(&frame);
         self.trace.tell(self.now, node, || What::Sends { to: to.node, text: text(), lost });
         match fate {
-            Fate::Lost => self.never(to, node, &mut random),
-            Fate::Arrives(wait) => {
+            Fate::Lost => {
+                if is_push {
+                    self.counters.hit_extra(Extra::PushLost);
+                }
+                self.never(to, node, &mut random);
+            }
+            Fate::Arrives(mut wait) => {
+                // A stream keeps its order, but lost and doubled pushes leave gaps and repeats.
+                if let Some(flight) = self.flights.get_mut(&(to.node, to.boot, to.id)) {
+                    wait = wait.max(flight.last_push.saturating_sub(self.now));
+                    if is_push {
+                        flight.last_push = self.now + wait;
+                    }
+                }
                 self.after(wait, Happening::Answer { to, from: node, frame: Ok(frame) });
             }
         }
@@ -296,7 +321,12 @@ impl<W: Workload> World<'_, W> {
         if is_bytes && flight.connection < self.links.of(to.node, from).connection {
             return;
         }
-        self.flights.remove(&(to.node, to.boot, to.id));
+        let id = if to.api == ApiKey::Fetch && frame.as_ref().is_ok_and(is_push) {
+            to.id.in_stream()
+        } else {
+            self.flights.remove(&(to.node, to.boot, to.id));
+            to.id
+        };
         let wall = self.machines[to.node].clock.wall_ms(self.now);
         let response = match frame {
             Ok(frame) => {
@@ -312,11 +342,11 @@ impl<W: Workload> World<'_, W> {
         let mut random = self.draw(Draw::Fault, to.node, self.events);
         if self.quiet.is_none() && random.per_mille(self.plan.network.doubled) {
             self.counters.hit_extra(Extra::ResponseDoubled);
-            let inbound = Box::new(Inbound::Answer { from, id: to.id, response: response.clone() });
+            let inbound = Box::new(Inbound::Answer { from, id, response: response.clone() });
             let wait = random.below(self.plan.network.late_by);
             self.after(wait, Happening::Deliver { node: to.node, boot: to.boot, inbound });
         }
-        self.receive(to.node, Inbound::Answer { from, id: to.id, response });
+        self.receive(to.node, Inbound::Answer { from, id, response });
     }
 }
 

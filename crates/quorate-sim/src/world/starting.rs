@@ -275,6 +275,7 @@ impl<W: Workload> World<'_, W> {
         }
         let mut config = DriverConfig::new(config);
         (config.limits, config.records_steps) = (self.tuning.limits, true);
+        config.limits.pipelining = self.tuning.pipelines(node, self.machines[node].boot);
         config.loss = loss;
         let wall_ms = self.machines[node].clock.wall_ms(self.now);
         let start = Driver::start(config, recovered.clone(), store.reader(), wall_ms);

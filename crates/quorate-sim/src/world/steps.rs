@@ -5,6 +5,7 @@ use quorate_core::message::Request;
 use quorate_core::reasons;
 use quorate_core::{Epoch, NodeId};
 use quorate_driver::driver::{Replies, Step};
+use quorate_rpc::stream::Mark;
 use quorate_storage::StoreWrite;
 
 use super::World;
@@ -34,7 +35,9 @@ impl<W: Workload> World<'_, W> {
             for event in &step.output.events {
                 self.check_event(node, event);
             }
-            if let Some(Input::Request { id, request, .. }) = step.input {
+            if let Some(Input::Request { id, request, .. }) = step.input
+                && step.mark != Some(Mark::Acknowledgement)
+            {
                 process.watch.requests.insert(id, (request, reply.take()));
             }
             for message in &step.output.messages {
@@ -83,7 +86,7 @@ impl<W: Workload> World<'_, W> {
     fn record(&mut self, node: usize, process: &Process<W::Machine>, step: &Step) {
         let Some(recording) = self.trace.recordings.get_mut(&node) else { return };
         if let Some(input) = &step.input {
-            recording.begin_step(step.now, input);
+            recording.begin_step(step.now, input, step.mark);
         }
         if let Some(recorded) = recording.steps.last_mut() {
             recorded.writes.clone_from(&step.output.writes);
@@ -128,7 +131,13 @@ impl<W: Workload> World<'_, W> {
             Message::Request { request: Request::AddVoter(_), .. } => self.count(Count::Joins),
             Message::Request { .. } => {}
             Message::Response { id, .. } => {
-                let Some((request, reply)) = watch.requests.remove(id) else {
+                let open = match id.open_fetch() {
+                    Some(fetch) => watch.requests.get(&fetch).map(|(request, reply)| {
+                        (request.clone(), reply.as_ref().and_then(Tokens::for_push))
+                    }),
+                    None => watch.requests.remove(id),
+                };
+                let Some((request, reply)) = open else {
                     return self.fail("nothing-odd", format!("n{} responds twice", node + 1));
                 };
                 asked = Some(request);

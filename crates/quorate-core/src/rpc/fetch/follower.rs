@@ -15,26 +15,24 @@ use crate::outbox::Context;
 use crate::reasons::LOWER_HIGH_WATERMARK;
 use crate::repair::ANONYMOUS;
 use crate::replica::Replica;
-use crate::role::Role;
+use crate::role::{Follower, Role};
 
 impl Replica {
     /// Sends Fetch to the leader, or FetchSnapshot during a download. Fetches from a bootstrap
     /// server instead while no leader is known or requests to the leader are backing off.
     pub(in crate::rpc) fn send_fetch(&mut self, cx: &mut Context<'_>) {
-        if self.is_shutting_down() || self.outbox.is_fetching() {
+        if self.is_shutting_down() {
             return;
+        }
+        if self.outbox.is_fetching() {
+            return self.send_acknowledgement(cx);
         }
         let to = match &self.role {
             Role::Follower(role) if !self.outbox.is_backing_off(role.leader) => {
                 if !self.outbox.is_ready(role.leader) {
                     return;
                 }
-                let endpoint = role
-                    .endpoints
-                    .get(&self.config.default_listener)
-                    .or_else(|| role.endpoints.values().next());
-                let endpoint = role.fallback.as_ref().or(endpoint);
-                endpoint.map(|endpoint| Destination { id: role.leader, endpoint: endpoint.clone() })
+                self.leader_destination(role)
             }
             Role::Follower(_) | Role::Unattached(_) => self.bootstrap_server(),
             _ => return,
@@ -45,13 +43,32 @@ impl Replica {
         {
             return self.send_fetch_snapshot(cx, to);
         }
+        let from = self.record_to_compare().unwrap_or_else(|| self.log.end_and_epoch());
+        let request = self.fetch_request(from);
+        // Only one Fetch is in flight, so a silent server must leave time to retry the leader.
+        let timeout = match &self.role {
+            Role::Follower(role) if role.leader != to.id => {
+                self.config.request_timeout.min(self.config.fetch_timeout / 2)
+            }
+            _ => self.config.request_timeout,
+        };
+        self.outbox.request(cx, to, Request::Fetch(request), timeout);
+    }
+
+    pub(crate) fn leader_destination(&self, role: &Follower) -> Option<Destination> {
+        let advertised = role.endpoints.get(&self.config.default_listener);
+        let endpoint =
+            role.fallback.as_ref().or(advertised).or_else(|| role.endpoints.values().next());
+        Some(Destination { id: role.leader, endpoint: endpoint?.clone() })
+    }
+
+    pub(crate) fn fetch_request(&self, from: OffsetAndEpoch) -> FetchRequest {
         let max_wait = match &self.role {
             Role::Follower(role) if !role.allows_long_poll() => Duration::ZERO,
             _ => self.config.fetch_max_wait,
         };
         let replica = if self.may(Permission::Acknowledge) { self.config.key() } else { ANONYMOUS };
-        let from = self.record_to_compare().unwrap_or_else(|| self.log.end_and_epoch());
-        let request = FetchRequest {
+        FetchRequest {
             replica,
             epoch: self.epoch,
             offset: from.offset,
@@ -62,15 +79,7 @@ impl Replica {
                 .high_watermark
                 .map_or(FetcherHighWatermark::Unknown, FetcherHighWatermark::Known),
             endpoints: self.unrecorded_endpoints(),
-        };
-        // Only one Fetch is in flight, so a silent server must leave time to retry the leader.
-        let timeout = match &self.role {
-            Role::Follower(role) if role.leader != to.id => {
-                self.config.request_timeout.min(self.config.fetch_timeout / 2)
-            }
-            _ => self.config.request_timeout,
-        };
-        self.outbox.request(cx, to, Request::Fetch(request), timeout);
+        }
     }
 
     /// Picks a random bootstrap server or voter for leader discovery, if no request is pending.
