@@ -82,9 +82,7 @@ func run() error {
 		keysPerClient = 2
 	}
 	allNodes := nodes
-	if *follower {
-		nodes = []string{nodes[(leader+1)%len(nodes)]}
-	} else if !*spread {
+	if !*spread {
 		nodes = nodes[leader : leader+1]
 	}
 	all := make([]*client, *clients)
@@ -104,6 +102,15 @@ func run() error {
 	}
 	if err := each(all, func(c *client) error { return everySlot(c.write) }); err != nil {
 		return err
+	}
+
+	if *follower {
+		// The keys were written on the leader, because openraft's followers do not forward writes.
+		for _, c := range all {
+			if c.store, err = dial(allNodes[(leader+1)%len(allNodes)]); err != nil {
+				return err
+			}
+		}
 	}
 
 	begin := time.Now().Add(*warmUp)
