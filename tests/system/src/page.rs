@@ -110,7 +110,6 @@ fn broker_notes(stage: &Stage, browser: &Browser) -> Result<String> {
     create_topic(&cluster, "orders", 12, &[12])?;
     stdout_of(&mut cluster.broker_command(&["drain", "12", "--yes"]))?;
     browser.wait_for("#plan-summary", |text| text.concat().contains("0 of 12 done"))?;
-    fs::write(stage.dir.join("plan.png"), browser.screenshot()?)?;
     Ok(String::new())
 }
 
