@@ -150,7 +150,10 @@ impl<'a> Change<'a> {
         let can_lead =
             |replica: &i32| self.assignment.replicas.contains(replica) && can_lead(*replica);
         let complete = if self.isr.is_empty() { &self.elr } else { &self.isr };
-        let preferred = self.assignment.replicas.first().filter(|_| prefers_first);
+        // A member that cannot lead now may be able to soon, and would then take over again.
+        let would_stay = |id: i32| !is_demoted(id) || complete.iter().all(|id| is_demoted(*id));
+        let preferred =
+            self.assignment.replicas.first().filter(|id| prefers_first && would_stay(**id));
         let candidates =
             preferred.into_iter().chain(Some(&self.leader)).chain(&self.assignment.replicas);
         let mut candidates = candidates.filter(|id| complete.contains(id) && can_lead(id));
