@@ -6,7 +6,8 @@
 //!
 //! 1. At the fetch timeout a follower starts to grant pre-votes, but it campaigns only after one
 //!    turn for each voter with a lower id.
-//! 2. A voter that grants a pre-vote gives the sender time to win. If both are campaigning, the
+//! 2. A voter that grants a pre-vote gives the sender time to win. If both are campaigning, each
+//!    that learns of the other starts again, since the other may have won its pre-vote already. The
 //!    longer log goes first, and then the lower id.
 //! 3. A voter that rejects a pre-vote for the sender's shorter log retries its own failed campaign.
 //!    The sender now grants pre-votes, and may be unable to win itself. A request to the sender
@@ -55,13 +56,13 @@ impl Replica {
             // The limit keeps a rival that cannot receive responses from blocking this voter.
             Role::Prospective(role) if role.restarts < count => {
                 let is_better = rival.log_end > log_end || rival.replica.id < me;
-                let yields = granted && (is_better || now < self.pre_votes_at);
+                let goes_first = granted && !is_better && now >= self.pre_votes_at;
                 let retries = is_ahead && role.tally.has_rejected(rival.replica.id);
-                if yields || retries {
+                if granted || retries {
                     role.restarts += 1;
                     role.tally = Tally::new(me, self.voters.voters());
                     self.outbox.forget_requests();
-                    self.pre_votes_at = turn_at;
+                    self.pre_votes_at = if goes_first { now + length / 2 } else { turn_at };
                     self.delay_pre_votes(now);
                 } else if is_ahead
                     && now >= self.pre_votes_at
