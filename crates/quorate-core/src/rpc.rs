@@ -373,6 +373,7 @@ impl Replica {
             self.forget_discovered(from);
         }
         if current.epoch < self.epoch || error == ErrorCode::UNKNOWN_LEADER_EPOCH {
+            self.send_pre_vote_to_unknown_leader(cx, current);
             return Handled::BackOff;
         }
         if !self.epoch.may_jump_to(current.epoch) {

@@ -4,10 +4,10 @@ use alloc::collections::BTreeMap;
 
 use super::{Handled, Refusal};
 use crate::ids::NodeId;
-use crate::io::{Event, RequestId};
+use crate::io::{Destination, Event, RequestId};
 use crate::message::{
-    ElectionRound, ErrorCode, Request, Response, Unreachable, Via, VoteRequest, VoteResponse,
-    VoterAnswer,
+    CurrentLeader, ElectionRound, ErrorCode, Request, Response, Unreachable, Via, VoteRequest,
+    VoteResponse, VoterAnswer,
 };
 use crate::outbox::Context;
 use crate::reasons;
@@ -38,6 +38,33 @@ impl Replica {
                 log_end,
                 pre_vote,
             };
+            self.outbox.request(cx, to, Request::Vote(request), self.config.request_timeout);
+        }
+    }
+
+    /// Includes a leader of an earlier epoch in the campaign, if it became a voter after the end of
+    /// the local log. A pre-vote raises the recipient's epoch. Without it, a removed voter that knows
+    /// none of the current voters could neither follow them nor learn of its removal.
+    ///
+    /// Differs from Kafka, whose replicas do not skip epochs (`repair.rs`).
+    #[cold]
+    pub(super) fn send_pre_vote_to_unknown_leader(
+        &mut self,
+        cx: &mut Context<'_>,
+        current: &CurrentLeader,
+    ) {
+        let (Some(id), Some(endpoint)) = (current.leader, current.endpoint.clone()) else { return };
+        let (replica, epoch, log_end) = (self.config.key(), self.epoch, self.log.end_and_epoch());
+        if matches!(&self.role, Role::Unattached(role) if role.leader.is_none())
+            && self.last_round.as_ref().is_some_and(|round| round.epoch == epoch)
+            && self.can_campaign(cx.now)
+            && self.voters().find(id).is_none()
+            && log_end.epoch < current.epoch
+            && id != replica.id
+            && self.outbox.is_ready(id)
+        {
+            let request = VoteRequest { voter: None, replica, epoch, log_end, pre_vote: true };
+            let to = Destination { id, endpoint };
             self.outbox.request(cx, to, Request::Vote(request), self.config.request_timeout);
         }
     }
