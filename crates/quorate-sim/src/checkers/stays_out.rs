@@ -23,6 +23,12 @@ impl Checker for StaysOut {
                 let node = &facts.nodes[*node];
                 if node.voters().contains(&node.key) {
                     self.were.insert(node.key);
+                } else if node.loss.is_some()
+                    && node.described.as_ref().is_some_and(|view| view.removed_at.is_none())
+                    && !node.view.voters_from(0).any(|set| set.contains(&node.key))
+                {
+                    // Damage has destroyed every record of its membership before any removal.
+                    self.were.remove(&node.key);
                 }
                 Ok(())
             }
