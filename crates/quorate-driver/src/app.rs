@@ -6,13 +6,16 @@
 //!
 #![doc = include_str!("app/format.md")]
 
+mod clock;
 mod codec;
 mod error;
 mod forward;
+mod header;
 #[doc(hidden)]
 pub mod history;
 mod level;
 mod machine;
+mod origin;
 mod record;
 mod reports;
 mod sessions;
@@ -23,12 +26,18 @@ mod state;
 mod tests;
 mod writer;
 
+use std::time::Duration;
+
 use quorate_core::{Epoch, Offset};
 
+#[doc(hidden)]
+pub use self::clock::stamp;
 pub use self::codec::Codec;
 #[cfg(feature = "serde")]
 pub use self::codec::{Compact, Json};
 pub use self::error::{StateError, WriteError};
+#[doc(hidden)]
+pub use self::header::Scratch;
 #[doc(hidden)]
 pub use self::level::{LATEST_FORMAT, Level};
 pub use self::machine::{Machine, Update};
@@ -128,12 +137,33 @@ pub trait App: Send + Sync + 'static {
     /// equal hashes on all nodes of one [`version`](App::version), so use a fixed hash function and
     /// a fixed order. Writes wait while this method runs, so keep a running hash of a large state.
     ///
-    /// The default, `None`, turns the comparison off.
+    /// A snapshot carries the hash too, and a node stops if it differs after [`load`](App::load). So
+    /// raise the version whenever the function changes. The default, `None`, turns both checks off.
     ///
     /// # Errors
     /// An error does not stop the node. It is logged, and the node skips this comparison.
     fn digest(&self) -> Result<Option<u64>> {
         Ok(None)
+    }
+
+    /// Returns the earliest [`Context::time`] at which [`on_deadline`](App::on_deadline) has work.
+    /// It must depend only on the state, including changes that are not [committed](App::commit)
+    /// yet, and must be cheap.
+    ///
+    /// The clock runs while there is a deadline. The default, `None`, never starts it.
+    fn next_deadline(&self) -> Option<Duration> {
+        None
+    }
+
+    /// Handles **all** deadlines up to and including [`at.time`](Context::time). Every replica calls
+    /// it at the same offset, before any command that sees this time. The rules of
+    /// [`apply`](App::apply) hold here too.
+    ///
+    /// # Errors
+    /// This replica cannot continue.
+    fn on_deadline(&mut self, at: &Context) -> Result<()> {
+        let _ = at;
+        Err("the App implements `next_deadline`, so it must implement `on_deadline` too".into())
     }
 }
 
@@ -145,8 +175,13 @@ pub struct Context {
     pub offset: Offset,
     /// The epoch of the leader that appended it.
     pub epoch: Epoch,
-    /// That leader's time in milliseconds since 1970. It can move backwards.
+    /// That leader's time in milliseconds since 1970. It can jump in both directions, so use
+    /// [`time`](Context::time) for leases.
     pub timestamp_ms: i64,
+    /// The replicated clock. It starts at zero, never goes back, and runs no faster than the leader's
+    /// monotonic clock. It pauses during elections, and can pause while the application has no
+    /// [deadline](App::next_deadline).
+    pub time: Duration,
     /// The highest version that this or an earlier command has [required](App::required_version).
     /// It never decreases, and a node of a lower version stops, so new behavior can depend on it.
     pub version: u32,
@@ -155,6 +190,6 @@ pub struct Context {
 impl Context {
     /// Creates a context, for unit tests of [`App::apply`].
     pub fn new(offset: Offset, epoch: Epoch, timestamp_ms: i64) -> Context {
-        Context { offset, epoch, timestamp_ms, version: 0 }
+        Context { offset, epoch, timestamp_ms, time: Duration::ZERO, version: 0 }
     }
 }

@@ -67,7 +67,7 @@ struct Own<F: FileSystem> {
     reason: Arc<OnceLock<String>>,
 }
 
-const FAILURE_PREFIX: &[u8] = b"\0the snapshot failed\0";
+pub(crate) const FAILURE_PREFIX: &[u8] = b"\0the snapshot failed\0";
 
 /// The records with which a state machine discards its snapshot: an empty one, which no snapshot
 /// may have, and then the reason.

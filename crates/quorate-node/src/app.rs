@@ -5,6 +5,7 @@ mod barrier;
 mod builder;
 mod error;
 mod format;
+mod initial_state;
 mod join;
 mod link;
 mod metrics;

@@ -43,6 +43,8 @@ pub struct Node {
     /// The runtime of the driver's thread.
     pub(crate) runtime: tokio::runtime::Handle,
     pub(crate) addresses: Vec<std::net::SocketAddr>,
+    /// The clock that the service sees.
+    pub(crate) clock: Clock,
 }
 
 /// The reason why a node cannot start.
@@ -221,7 +223,8 @@ impl<F: FileSystem> NodeBuilder<F> {
                 Ok(driver) => {
                     let addresses = driver.listeners.iter().map(Listener::address).collect();
                     let timed_out = driver.monitor.shutdown_timed_out.clone();
-                    if started.send(Ok((timed_out, runtime.handle().clone(), addresses))).is_ok() {
+                    let parts = (timed_out, runtime.handle().clone(), addresses, driver.clock);
+                    if started.send(Ok(parts)).is_ok() {
                         let (reason, abandoned) = runtime.block_on(driver.run());
                         // Close the sockets first, so that the address is free after the stop.
                         drop(runtime);
@@ -238,10 +241,10 @@ impl<F: FileSystem> NodeBuilder<F> {
         })?;
         // Blocks until the listeners are bound.
         match ready.recv() {
-            Ok(Ok((shutdown_timed_out, runtime, addresses))) => {
+            Ok(Ok((shutdown_timed_out, runtime, addresses, clock))) => {
                 let handle =
                     Handle { commands, leadership: leadership_view, groups, calls, applied };
-                Ok(Node { handle, stopped, shutdown_timed_out, blocked, runtime, addresses })
+                Ok(Node { handle, stopped, shutdown_timed_out, blocked, runtime, addresses, clock })
             }
             Ok(Err(error)) => Err(error),
             Err(_) => Err(StartError::Thread(std::io::Error::other("the driver thread panicked"))),

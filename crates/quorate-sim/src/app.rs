@@ -2,14 +2,17 @@
 //!
 //! Every node runs the application with the production code for sessions and forwarding. Clients
 //! write on all nodes and retry across crashes and elections. In addition to the Raft checkers, a
-//! run fails if a command is applied twice, if a reply differs between replicas, if a snapshot does
-//! not restore the state, or if the application returns an error or panics.
+//! run fails if a command is applied twice, if a reply or a digest differs between replicas, if a
+//! snapshot does not restore the state, or if the application returns an error or panics.
 //!
 //! `examples/counter.rs` is a complete example.
 
 mod checked;
 mod clients;
 mod history;
+#[doc(hidden)]
+pub mod leases;
+mod reports;
 
 use std::fmt;
 use std::ops::Range;
@@ -34,7 +37,7 @@ use crate::statistics::Statistics;
 use crate::workload::Workload;
 
 /// The names of the checkers of this scenario.
-pub const CHECKERS: &[&str] = &[history::NAME];
+pub const CHECKERS: &[&str] = &[history::NAME, leases::NAME];
 
 /// The scenario for an [`Apps`] workload.
 pub const SCENARIO: Scenario = Scenario {
@@ -67,6 +70,8 @@ pub fn check<A: App>(
 pub struct Apps<A: App> {
     app: Arc<dyn Fn() -> A + Send + Sync>,
     command: Arc<dyn Fn(u64) -> A::Command + Send + Sync>,
+    /// Whether a run ends only once no deadline is left.
+    awaits_deadlines: bool,
 }
 
 impl<A: App> Apps<A> {
@@ -75,7 +80,7 @@ impl<A: App> Apps<A> {
         app: impl Fn() -> A + Send + Sync + 'static,
         command: impl Fn(u64) -> A::Command + Send + Sync + 'static,
     ) -> Apps<A> {
-        Apps { app: Arc::new(app), command: Arc::new(command) }
+        Apps { app: Arc::new(app), command: Arc::new(command), awaits_deadlines: false }
     }
 }
 
@@ -97,18 +102,22 @@ impl<A: App> Workload for Apps<A> {
     fn command(&self, n: u64, _: usize) -> Bytes {
         let command = (1 << 63 | n, (self.command)(Random::new(n).number()));
         let mut writer = Writer::<(), ()>::new(0, CLUSTER, usize::MAX);
-        let proposal = Proposal::command(&command, None).expect("the command is valid");
+        let proposal = Proposal::of::<Checked<A>>(&command, None).expect("the command is valid");
         writer.submit(proposal, Instant::default(), ());
         writer.next_batch(Epoch(0)).expect("it was submitted").1.remove(0)
     }
 
     /// Ignores the order of the snapshot's items, which can come from a hash map.
     fn digest(&self, machine: &Self::Machine) -> u64 {
-        machine.service().records().into_iter().flatten().fold(0, |sum: u64, record| {
-            let mut digest = Digest::default();
-            digest.add_bytes(&record);
-            sum.wrapping_add(digest.value())
-        })
+        let own = machine.service().state().read(|app| app.digest().ok()?).flatten();
+        machine.service().records().into_iter().flatten().fold(
+            own.unwrap_or(0),
+            |sum: u64, record| {
+                let mut digest = Digest::default();
+                digest.add_bytes(&record);
+                sum.wrapping_add(digest.value())
+            },
+        )
     }
 
     fn service(&self, plan: &Plan, seed: u64) -> Option<Simulation<Self::Machine>> {
@@ -119,7 +128,7 @@ impl<A: App> Workload for Apps<A> {
 
 impl<A: App> Clone for Apps<A> {
     fn clone(&self) -> Apps<A> {
-        Apps { app: self.app.clone(), command: self.command.clone() }
+        Apps { app: self.app.clone(), command: self.command.clone(), ..*self }
     }
 }
 

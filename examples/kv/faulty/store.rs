@@ -20,7 +20,7 @@ impl Store {
         self.inner.get(key)
     }
 
-    /// Applies a command that has no place in the log. The store does not use the context.
+    /// Applies a command that has no place in the log. Only expiry uses the context.
     fn restore(&mut self, command: Command) -> Result<()> {
         self.change(&Context::new(Offset::ZERO, Epoch(0), 0), command).map(drop)
     }
@@ -65,6 +65,11 @@ impl App for Store {
         contents.commands.into_iter().try_for_each(|command| self.restore(command))?;
         self.journal = Some(journal);
         Ok(Some(contents.progress.into_iter().collect()))
+    }
+
+    /// The journal stores no deadlines. This store therefore stays at version 0, and refuses expiry.
+    fn required_version(command: &Command) -> u32 {
+        crate::kv::store::Store::required_version(command)
     }
 
     fn commit(&mut self, progress: &[(u64, Option<Vec<u8>>)]) -> Result<()> {

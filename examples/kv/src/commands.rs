@@ -19,6 +19,12 @@ pub(crate) async fn execute(kv: &Replicated<Store>, request: &[&[u8]]) -> Result
         (b"SET", [key, value]) => {
             write(kv, Command::Set { key: own(key), value: own(value) }).await.map(ok)
         }
+        (b"SET", [key, value, options @ ..]) => {
+            let (if_absent, ttl_ms) = set_options(options)?;
+            let command = Command::SetWith { key: own(key), value: own(value), if_absent, ttl_ms };
+            Ok(if write(kv, command).await? == Frame::Integer(1) { ok(()) } else { Frame::Null })
+        }
+        (b"TTL", [key]) => write(kv, Command::TimeToLive { key: own(key) }).await,
         (b"DEL", keys @ [_, ..]) => {
             write(kv, Command::Delete { keys: keys.iter().map(|key| own(key)).collect() }).await
         }
@@ -46,13 +52,34 @@ pub(crate) async fn execute(kv: &Replicated<Store>, request: &[&[u8]]) -> Result
             Ok(Frame::Array([key, value].map(|text| Frame::BulkString(text.to_vec())).into()))
         }
         _ => Err(format!(
-            "ERR cannot run '{}' with {} arguments; use GET key, SET key value, DEL key..., \
+            "ERR cannot run '{}' with {} arguments; use GET key, SET key value [NX] \
+             [EX seconds | PX milliseconds], TTL key, DEL key..., \
              INCR key, CAS key expected value, PING, INFO, ADDVOTER id address, REMOVEVOTER id \
              or TRANSFER id",
             excerpt(name),
             arguments.len()
         )),
     }
+}
+
+/// Returns whether the key must be absent, and its time to live in milliseconds.
+fn set_options(options: &[&[u8]]) -> Result<(bool, Option<u64>), String> {
+    let (mut if_absent, mut ttl_ms, mut options) = (false, None, options.iter());
+    while let Some(option) = options.next() {
+        match option.to_ascii_uppercase().as_slice() {
+            b"NX" => if_absent = true,
+            unit @ (b"EX" | b"PX") if ttl_ms.is_none() => {
+                let text = options.next().copied().unwrap_or_default();
+                let count = str::from_utf8(text).ok().and_then(|it| it.parse::<u64>().ok());
+                let ms = count.and_then(|it| it.checked_mul(if unit == b"EX" { 1000 } else { 1 }));
+                ttl_ms = Some(ms.filter(|ms| *ms > 0).ok_or_else(|| {
+                    format!("ERR invalid expire time '{}'; use a positive integer", excerpt(text))
+                })?);
+            }
+            _ => Err(format!("ERR syntax error at '{}'; use NX, and EX or PX", excerpt(option)))?,
+        }
+    }
+    Ok((if_absent, ttl_ms))
 }
 
 async fn write(kv: &Replicated<Store>, command: Command) -> Result<Frame, String> {

@@ -1,6 +1,7 @@
 //! A linearizable key-value store that speaks the Redis protocol. See the README.
 
 mod commands;
+mod expiry;
 mod server;
 pub(crate) mod store;
 

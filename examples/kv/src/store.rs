@@ -1,11 +1,17 @@
 //! The replicated state machine.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use quorate_node::app::{App, Bytes, Codec, Context, Result, Snapshot, SnapshotReader};
 
+use super::expiry::Expiry;
+
 #[derive(Default)]
-pub(crate) struct Store(HashMap<Bytes, Bytes>);
+pub(crate) struct Store {
+    values: HashMap<Bytes, Bytes>,
+    expiry: Expiry,
+}
 
 /// A write, as it is stored in the log.
 pub(crate) enum Command {
@@ -13,40 +19,67 @@ pub(crate) enum Command {
     Delete { keys: Vec<Bytes> },
     Increment { key: Bytes },
     CompareAndSet { key: Bytes, expected: Bytes, value: Bytes },
+    SetWith { key: Bytes, value: Bytes, if_absent: bool, ttl_ms: Option<u64> },
+    // Only a command sees the clock.
+    TimeToLive { key: Bytes },
+}
+
+/// An item of a snapshot.
+enum Item {
+    Value((Bytes, Bytes)),
+    Deadline((Bytes, Duration)),
 }
 
 impl Store {
     pub(crate) fn get(&self, key: &[u8]) -> Option<Bytes> {
-        self.0.get(key).cloned()
+        self.values.get(key).cloned()
+    }
+
+    fn set(&mut self, key: Bytes, value: Bytes, deadline: Option<Duration>) -> i64 {
+        self.expiry.set(&key, deadline);
+        self.values.insert(key, value);
+        1
+    }
+
+    fn delete(&mut self, key: &Bytes) -> i64 {
+        self.expiry.set(key, None);
+        self.values.remove(key).is_some().into()
     }
 
     fn increment(&mut self, key: Bytes) -> Option<i64> {
         let old: i64 =
-            self.0.get(&key).map_or(Ok("0"), |v| str::from_utf8(v)).ok()?.parse().ok()?;
+            self.values.get(&key).map_or(Ok("0"), |v| str::from_utf8(v)).ok()?.parse().ok()?;
         let new = old.checked_add(1)?;
-        self.0.insert(key, new.to_string().into());
+        self.values.insert(key, new.to_string().into());
         Some(new)
     }
 }
 
 impl App for Store {
     type Command = Command;
-    /// The number of keys changed, or the result of an increment, which may have none. A client's
-    /// mistake is a reply, because an `Err` from `apply` stops the node.
+    /// The number of keys changed, a time to live, or the result of an increment, which may have none.
+    /// A client's mistake is a reply, because an `Err` from `apply` stops the node.
     type Reply = Option<i64>;
 
-    fn apply(&mut self, _: &Context, command: Command) -> Result<Option<i64>> {
+    fn apply(&mut self, at: &Context, command: Command) -> Result<Option<i64>> {
         Ok(match command {
-            Command::Set { key, value } => {
-                self.0.insert(key, value);
-                Some(1)
+            Command::Set { key, value } => Some(self.set(key, value, None)),
+            Command::SetWith { key, if_absent: true, .. } if self.values.contains_key(&key) => {
+                Some(0)
             }
-            Command::Delete { keys } => {
-                Some(keys.iter().map(|key| i64::from(self.0.remove(key).is_some())).sum())
+            Command::SetWith { key, value, ttl_ms, .. } => {
+                Some(self.set(key, value, ttl_ms.map(|ms| at.time + Duration::from_millis(ms))))
             }
+            Command::TimeToLive { key } => match self.expiry.by_key.get(&key) {
+                Some(end) => {
+                    ((end.saturating_sub(at.time).as_millis() + 500) / 1000).try_into().ok()
+                }
+                None => Some(if self.values.contains_key(&key) { -1 } else { -2 }),
+            },
+            Command::Delete { keys } => Some(keys.iter().map(|key| self.delete(key)).sum()),
             Command::Increment { key } => self.increment(key),
             Command::CompareAndSet { key, expected, value } => {
-                let matched = self.0.get_mut(&key).filter(|current| **current == expected);
+                let matched = self.values.get_mut(&key).filter(|current| **current == expected);
                 Some(matched.map(|current| *current = value).is_some().into())
             }
         })
@@ -54,12 +87,58 @@ impl App for Store {
 
     fn snapshot(&self) -> Result<Snapshot> {
         // The clone shares the keys and values, and is written out on another thread.
-        Ok(Snapshot::new(self.0.clone()))
+        let deadlines = self.expiry.by_key.clone().into_iter().map(Item::Deadline);
+        Ok(Snapshot::new(self.values.clone().into_iter().map(Item::Value).chain(deadlines)))
     }
 
     fn load(&mut self, from: &mut SnapshotReader<'_>) -> Result<()> {
-        self.0 = from.records().collect::<Result<_>>()?;
+        *self = Store::default();
+        for item in from.records() {
+            match item? {
+                Item::Value((key, value)) => drop(self.values.insert(key, value)),
+                Item::Deadline((key, deadline)) => self.expiry.set(&key, Some(deadline)),
+            }
+        }
         Ok(())
+    }
+
+    fn next_deadline(&self) -> Option<Duration> {
+        self.expiry.first().map(|(deadline, _)| *deadline)
+    }
+
+    fn on_deadline(&mut self, at: &Context) -> Result<()> {
+        while let Some((_, key)) = self.expiry.first().filter(|(end, _)| *end <= at.time).cloned() {
+            self.delete(&key);
+        }
+        Ok(())
+    }
+
+    fn version(&self) -> u32 {
+        1
+    }
+
+    fn required_version(command: &Command) -> u32 {
+        matches!(command, Command::SetWith { .. } | Command::TimeToLive { .. }).into()
+    }
+}
+
+/// A value has no tag, as in version 0. It begins with the key's length, and so never with 0xff.
+impl Codec for Item {
+    fn encode(&self, out: &mut Vec<u8>) -> Result<()> {
+        match self {
+            Item::Value(entry) => entry.encode(out),
+            Item::Deadline(entry) => {
+                out.push(0xff);
+                entry.encode(out)
+            }
+        }
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Item> {
+        match bytes {
+            [0xff, entry @ ..] => Codec::decode(entry).map(Item::Deadline),
+            entry => Codec::decode(entry).map(Item::Value),
+        }
     }
 }
 
@@ -68,6 +147,12 @@ impl Codec for Command {
     fn encode(&self, out: &mut Vec<u8>) -> Result<()> {
         match self {
             Command::Set { key, value } => encode(b'S', [key, value], out),
+            Command::SetWith { key, value, if_absent, ttl_ms } => {
+                let mut options = Vec::new();
+                (*if_absent, *ttl_ms).encode(&mut options)?;
+                encode(b'X', [&options.into(), key, value], out)
+            }
+            Command::TimeToLive { key } => encode(b'T', [key], out),
             Command::Delete { keys } => encode(b'D', keys, out),
             Command::Increment { key } => encode(b'I', [key], out),
             Command::CompareAndSet { key, expected, value } => {
@@ -87,6 +172,11 @@ impl Codec for Command {
         let mut next = || arguments.next().ok_or("truncated command");
         let command = match tag {
             b'S' => Command::Set { key: next()?, value: next()? },
+            b'X' => {
+                let (if_absent, ttl_ms) = Codec::decode(&next()?)?;
+                Command::SetWith { key: next()?, value: next()?, if_absent, ttl_ms }
+            }
+            b'T' => Command::TimeToLive { key: next()? },
             b'D' => Command::Delete { keys: arguments.collect() },
             b'I' => Command::Increment { key: next()? },
             b'C' => Command::CompareAndSet { key: next()?, expected: next()?, value: next()? },

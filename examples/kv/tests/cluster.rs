@@ -96,6 +96,8 @@ impl Client {
 fn every_node_serves_and_the_data_outlives_them_all() {
     let cluster = Cluster::format(3);
     let (nodes, mut clients): (Vec<_>, Vec<_>) = (0..4).map(|id| cluster.start(id, 60_000)).unzip();
+    assert_eq!(clients[0].call("SET lock a NX PX 50"), "+OK");
+    clients[1].wait_for("SET lock b NX EX 100000", "+OK");
     for count in 1..=100 {
         assert_eq!(clients[count % 4].call("INCR n"), format!(":{count}"));
         assert_eq!(clients[(count + 1) % 4].call("GET n"), count.to_string());
@@ -117,6 +119,8 @@ fn every_node_serves_and_the_data_outlives_them_all() {
     let (_nodes, mut clients): (Vec<_>, Vec<_>) =
         (1..3).map(|id| cluster.start(id, 60_000)).unzip();
     assert_eq!(clients[0].call("GET n"), "101");
+    assert_eq!(clients[1].call("SET lock c NX"), "$-1");
+    clients[0].wait_for("TTL lock", ":99");
 }
 
 #[test]
@@ -136,11 +140,20 @@ fn commands_follow_redis_and_bad_input_changes_nothing() {
         ("SET c 999999999999999998", "+OK"),
         ("INCR c", ":999999999999999999"),
         ("DEL b c b d", ":2"),
+        ("SET a z NX", "$-1"),
+        ("TTL a", ":-1"),
+        ("TTL e", ":-2"),
+        ("SET e 1 ex 1000 nx", "+OK"),
+        ("SET e 2", "+OK"),
+        ("TTL e", ":-1"),
+        ("SET a z PX 0", "-ERR invalid expire time '0'; use a positive integer"),
+        ("SET a z EX", "-ERR invalid expire time ''; use a positive integer"),
+        ("SET a z EX 1 PX 1", "-ERR syntax error at 'PX'; use NX, and EX or PX"),
         ("TRANSFER \r\n", "-ERR '\\r\\n' is not a node id"),
     ] {
         assert_eq!(client.call(command), response, "{command}");
     }
-    assert!(client.call("SET a z EX 10").starts_with("-ERR cannot run 'SET' with 4 arguments"));
+    assert!(client.call("GET a z").starts_with("-ERR cannot run 'GET' with 2 arguments"));
 
     let pipeline = ["INCR p", "INCR p", "GET p"].map(request).concat();
     let (first, rest) = pipeline.split_at(pipeline.len() - 5);

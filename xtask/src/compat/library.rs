@@ -37,7 +37,7 @@ pub(super) fn check(source: &Path) -> Result<String> {
     let work = move |stage: &Stage| {
         let run = |name| {
             let run = Run::start(name, &old.join(name), &stage.dir.join(name), &stage.binary);
-            run.and_then(|run| run.check(&new.join(name), is_lossy)).context(name)
+            run.and_then(|run| run.check(&old.join(name), &new.join(name), is_lossy)).context(name)
         };
         Ok(format!("{}; {}", run("kv")?, run("ledger")?))
     };
@@ -134,7 +134,7 @@ impl Run {
         Ok(Run { name, dir, quorate, layout, members, nodes, load, task: None })
     }
 
-    fn check(mut self, new: &Path, is_lossy: bool) -> Result<String> {
+    fn check(mut self, old: &Path, new: &Path, is_lossy: bool) -> Result<String> {
         self.load().has_fee = is_lossy;
         let is_ledger = self.name == "ledger";
         if is_ledger {
@@ -150,22 +150,48 @@ impl Run {
         self.load().has_fee = false;
         self.wait_for_commands()?;
 
-        self.layout.set_binary(new);
+        self.roll(new).context("the upgrade")?;
+        if !is_lossy {
+            // The leader would change the format within this time, if it did so without being asked.
+            std::thread::sleep(Duration::from_secs(6));
+            for index in 0..self.nodes.len() {
+                self.quorate(&["snapshot", "create", &self.bootstrap(index)])?;
+            }
+            self.roll(old).context("the way back")?;
+            self.roll(new).context("the second upgrade")?;
+        }
+        let checked = if is_ledger { self.check_format_2(is_lossy)? } else { self.check_expiry()? };
+        let upgraded = self.load().replies.len();
+        let restored = self.restore().context("the restore")?;
+        self.nodes.drain(..).try_for_each(|node| node.end(End::Terminate).map(drop))?;
+        Ok(format!(
+            "{}: {upgraded} commands through an upgrade{checked}, {restored} restored",
+            self.name
+        ))
+    }
+
+    fn roll(&mut self, binary: &Path) -> Result<()> {
+        self.layout.set_binary(binary);
         for index in 0..self.nodes.len() {
             self.nodes.remove(index).end(if index == 1 { End::Kill } else { End::Terminate })?;
             self.wait_for_commands()?;
             self.nodes.insert(index, self.layout.start(self.members[index].id, None, &[])?);
             self.ask(index, "GET n")?;
-            self.wait_for_commands().with_context(|| format!("after {} upgrades", index + 1))?;
+            self.wait_for_commands().with_context(|| format!("after {} nodes", index + 1))?;
         }
-        let floats = if is_ledger { self.check_format_2(is_lossy)? } else { String::new() };
-        let upgraded = self.load().replies.len();
-        let restored = self.restore().context("the restore")?;
-        self.nodes.drain(..).try_for_each(|node| node.end(End::Terminate).map(drop))?;
-        Ok(format!(
-            "{}: {upgraded} commands through an upgrade{floats}, {restored} restored",
-            self.name
-        ))
+        Ok(())
+    }
+
+    fn check_expiry(&mut self) -> Result<String> {
+        self.ask(0, "SET long owner EX 100000")?;
+        self.ask(1, "SET short owner PX 300")?;
+        wait_for("a key to expire", TIMEOUT, || {
+            Ok((self.ask(2, "TTL short")? == "-2").then_some(()))
+        })?;
+        let left: i64 = self.ask(2, "TTL long")?.parse()?;
+        ensure!(left > 0, "the other key has a TTL of {left}");
+        self.wait_for_commands()?;
+        Ok(" and a key's expiry".to_owned())
     }
 
     /// Only a lossy baseline alters floats, and it must have done so.

@@ -68,6 +68,9 @@ pub enum WriteError {
         /// The lowest version among the nodes, if it is known.
         lowest: Option<u32>,
     },
+    /// A majority of the voters has another [digest](super::App::digest) than this node.
+    #[error("not appended: this node's state differs from that of most voters; use another node")]
+    Diverged,
 }
 
 impl WriteError {

@@ -6,7 +6,7 @@ use super::codec::Mode;
 use super::{Codec, Result, WriteError, record};
 
 /// The newest stored format that this release reads.
-pub const LATEST_FORMAT: u8 = 2;
+pub const LATEST_FORMAT: u8 = 3;
 
 /// A part of the replicated state. Only the log changes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,24 +23,23 @@ pub struct Level {
 impl Level {
     pub(super) const FIRST: Level = Level { format: 1, lowest: None, required: 0 };
 
-    /// The record that marks the directory of a new cluster, and with which its log begins.
+    /// The record that marks the directory of a new cluster.
     pub fn of_new_cluster() -> Bytes {
-        Level::latest(None).record()
+        Level::new(2, None).record()
     }
 
-    pub(super) fn latest(lowest: Option<u32>) -> Level {
-        Level { format: LATEST_FORMAT, lowest, required: 0 }
+    pub(super) fn new(format: u8, lowest: Option<u32>) -> Level {
+        Level { format, lowest, required: 0 }
     }
 
     pub(super) fn record(&self) -> Bytes {
-        let mut record = record::begin(record::LEVEL);
-        self.encode(&mut record).expect("integers have an encoding");
-        record.into()
+        let kind = if self.format < 3 { record::LEVEL } else { record::LEVEL_3 };
+        record::with_value(kind, &(self.required, self.lowest))
     }
 
     /// Applies a record of the log.
     pub(super) fn change(&mut self, to: Level) {
-        self.format = to.format;
+        self.format = self.format.max(to.format);
         self.lowest = to.lowest.map(|lowest| lowest.max(self.required)).or(self.lowest);
     }
 
@@ -77,8 +76,9 @@ impl Level {
         (self.required, self.lowest).encode(out)
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Level> {
+    /// The kind of the record gives the format.
+    pub(super) fn decode(kind: u8, bytes: &[u8]) -> Result<Level> {
         let (required, lowest) = Codec::decode(bytes)?;
-        Ok(Level { required, ..Level::latest(lowest) })
+        Ok(Level { format: record::format_of(kind), lowest, required })
     }
 }

@@ -1,18 +1,20 @@
 //! Runs an [`App`] as a service.
 
+mod start;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::message::ErrorCode;
-use quorate_core::{Epoch, Offset, OffsetAndEpoch};
+use quorate_core::{Epoch, Instant, Offset, OffsetAndEpoch};
 use quorate_rpc::ApiKey;
 use quorate_wire::message::{EnvelopeRequest, EnvelopeResponse};
 
-use super::error::guarded;
+use super::clock::Stamper;
 use super::forward::{Forward, put_rejection};
 use super::state::State;
-use super::{App, Applied, Level, Reports, SharedState, StateError, record, reports};
+use super::{App, Applied, Level, Reports, SharedState, StateError, header, record, reports};
 use crate::lane::failure;
 use crate::service::{ApiSpec, Authorizer, Context, Service, ServiceEvent, ServiceRequest};
 use crate::{CommittedBatch, Leadership, SnapshotReader, SnapshotRecords, StateMachine};
@@ -54,6 +56,8 @@ pub struct Machine<A: App> {
     first_epoch: Option<Epoch>,
     /// The number of each writer's last request that was appended in that epoch.
     forwarded: BTreeMap<u64, u64>,
+    /// Exists while this node leads.
+    stamper: Option<Stamper>,
 }
 
 impl<A: App> Machine<A> {
@@ -83,6 +87,7 @@ impl<A: App> Machine<A> {
             led: None,
             first_epoch: None,
             forwarded: BTreeMap::new(),
+            stamper: None,
         })
     }
 
@@ -121,6 +126,9 @@ impl<A: App> Machine<A> {
                 // The log moves on, so neither a read nor a snapshot may see this state.
                 self.state.shared.close();
             }
+            if self.state.deadline.is_some() && self.state.level.format < 3 {
+                self.reports.on_deadline();
+            }
             if matches!(update, Ok(Update::Applied(..) | Update::Loaded(_)))
                 && self.reports.on_changed(self.state.level)
             {
@@ -132,13 +140,15 @@ impl<A: App> Machine<A> {
 
     /// Takes the digest at the end of a batch, where a state on disk is committed.
     fn take_digest(&self, end: Offset) {
-        match self.state.shared.read(|app| guarded(|| app.digest())) {
-            Some(Ok(digest)) => self.reports.on_digest(end, digest),
-            Some(Err(error)) => {
-                tracing::error!(target: "quorate_node::app", ?error, "`App::digest` failed");
-            }
-            None => {}
+        if let Some(digest) = self.state.shared.read(header::try_digest).flatten() {
+            self.reports.on_digest(end, digest);
         }
+    }
+
+    /// Appends a stamp, if the clock runs.
+    fn stamp(&mut self, cx: &mut Context<'_>) {
+        let stamp = self.stamper.as_mut().and_then(|stamper| stamper.stamp(cx.now()));
+        append_own(Vec::from_iter(stamp), cx);
     }
 
     /// Returns the data of the response to a report or to forwarded writes.
@@ -204,6 +214,9 @@ impl<A: App> Machine<A> {
             }
             free -= bytes;
         }
+        if !appends.is_empty() {
+            self.stamp(cx);
+        }
         let last = self.forwarded.entry(forward.writer).or_default();
         if forward.number > *last {
             *last = forward.number;
@@ -212,6 +225,12 @@ impl<A: App> Machine<A> {
             }
         }
         Ok(rejections)
+    }
+}
+
+fn append_own(records: Vec<Bytes>, cx: &mut Context<'_>) {
+    if !records.is_empty() && cx.next_offset().is_some() {
+        cx.append(records).expect("a leader takes a few small records");
     }
 }
 
@@ -254,6 +273,8 @@ impl<A: App> StateMachine for Machine<A> {
         if self.first_epoch.is_some_and(|first| first < leadership.epoch) {
             self.reports.set_new(false);
         }
+        let same = self.stamper.take().filter(|stamper| stamper.epoch == leadership.epoch);
+        self.stamper = leadership.token.as_ref().map(|it| same.unwrap_or(Stamper::new(it.epoch())));
         if leadership.token.is_some() && self.led != Some(leadership.epoch) {
             self.led = Some(leadership.epoch);
             self.forwarded.clear();
@@ -270,11 +291,28 @@ impl<A: App> Service for Machine<A> {
         self.authorizer.clone()
     }
 
+    fn deadline(&self) -> Option<Instant> {
+        let deadline =
+            self.state.deadline.filter(|_| self.state.level.format > 2 && !self.has_failed)?;
+        self.stamper.as_ref()?.next_tick(&self.state.header.clock, deadline)
+    }
+
     fn handle(&mut self, event: ServiceEvent, cx: &mut Context<'_>) {
-        if matches!(event, ServiceEvent::Activated) && self.reports.is_new_cluster() {
-            cx.append(vec![Level::of_new_cluster()]).expect("a leader takes a small record");
-        }
-        let ServiceEvent::Request { id, request } = event else { return };
+        let (id, request) = match event {
+            ServiceEvent::Request { id, request } => (id, request),
+            ServiceEvent::Activated if self.reports.is_new_cluster() => {
+                return append_own(self.first_records(), cx);
+            }
+            ServiceEvent::Tick => {
+                if let Some(stamper) = &mut self.stamper {
+                    stamper.began.get_or_insert(cx.now());
+                    self.reports.begin_stamping(stamper.epoch);
+                }
+                return self.stamp(cx);
+            }
+            ServiceEvent::Wake => return append_own(self.reports.replace_queued(Vec::new()), cx),
+            _ => return,
+        };
         let mut response = EnvelopeResponse::default();
         match self.serve(&request, cx) {
             Ok(data) => response.response_data = Some(data.into()),

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::codec::{Mode, take, with_mode};
 use super::error::guarded;
 use super::level::Level;
+use super::origin::Origin;
 use super::{App, Codec, Result, SessionId, WriteError};
 
 const MAGIC: u8 = b'Q';
@@ -21,6 +22,11 @@ pub(super) const CHECK: u8 = 9;
 const REQUIREMENT: u8 = 10;
 pub(super) const PART: u8 = 11;
 pub(super) const POSITION_AND_LEVEL: u8 = 12;
+pub(super) const LEVEL_3: u8 = 13;
+pub(super) const STAMP: u8 = 14;
+pub(super) const ORIGIN: u8 = 15;
+pub(super) const HEADER: u8 = 16;
+pub(super) const POSITION_AND_HEADER: u8 = 17;
 
 pub(super) const PREFIX_LEN: usize = 3;
 /// The end of the writer's id and the number of the write.
@@ -28,8 +34,12 @@ const IDS_END: usize = PREFIX_LEN + 16;
 const MAX_SESSIONS: u32 = 1 << 20;
 
 /// The format that introduced a kind. Its records carry that number in every later format too.
-fn format_of(kind: u8) -> u8 {
-    if kind < LEVEL { 1 } else { 2 }
+pub(super) fn format_of(kind: u8) -> u8 {
+    match kind {
+        ..LEVEL => 1,
+        LEVEL_3..=POSITION_AND_HEADER => 3,
+        _ => 2,
+    }
 }
 
 /// Starts a record of this kind.
@@ -37,6 +47,13 @@ pub(super) fn begin(kind: u8) -> Vec<u8> {
     let mut record = Vec::with_capacity(128);
     record.extend_from_slice(&[MAGIC, format_of(kind), kind]);
     record
+}
+
+/// Returns a record whose fields are one value of the library.
+pub(super) fn with_value(kind: u8, value: &impl Codec) -> Bytes {
+    let mut record = begin(kind);
+    value.encode(&mut record).expect("integers have an encoding");
+    record.into()
 }
 
 /// Splits a record into its kind and its fields.
@@ -65,6 +82,8 @@ pub(super) enum Body<'a> {
     SessionCommand { session: SessionId, sequence: u64, command: &'a [u8] },
     Level(Level),
     Check,
+    Stamp(u64),
+    Origin(Origin),
 }
 
 impl Record<'_> {
@@ -72,7 +91,9 @@ impl Record<'_> {
         let (mut kind, mut fields) = split(record)?;
         let of_leader = |body| Ok(Record { writer: 0, number: 0, required: 0, body });
         match kind {
-            LEVEL => return of_leader(Body::Level(Level::decode(fields)?)),
+            LEVEL | LEVEL_3 => return of_leader(Body::Level(Level::decode(kind, fields)?)),
+            STAMP => return of_leader(Body::Stamp(Codec::decode(fields)?)),
+            ORIGIN => return of_leader(Body::Origin(Codec::decode(fields)?)),
             CHECK => return of_leader(Body::Check),
             _ => {}
         }
@@ -107,7 +128,9 @@ impl Record<'_> {
                 with_mode(mode, || C::decode(command).map(drop))
             }
             Body::OpenSession { .. } => Ok(()),
-            Body::Level(_) | Body::Check => Err("only a leader writes this record".into()),
+            Body::Level(_) | Body::Check | Body::Stamp(_) | Body::Origin(_) => {
+                Err("only a leader writes this record".into())
+            }
         }
     }
 }

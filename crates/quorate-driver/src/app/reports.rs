@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{Instant, NodeId, Offset};
+use quorate_core::{Epoch, Instant, NodeId, Offset};
 use quorate_wire::message::EnvelopeRequest;
 
 use super::codec::take;
@@ -54,6 +54,12 @@ pub struct Reports(Arc<Mutex<Inner>>);
 struct Inner {
     cluster: String,
     max_format: u8,
+    /// The format to which this node, as the leader, moves an existing cluster.
+    target_format: u8,
+    has_waiting_deadline: bool,
+    /// The epoch in which this node stamps its appends.
+    stamps_in: Option<Epoch>,
+    queued: Vec<Bytes>,
     version: u32,
     level: Level,
     /// Whether the directory was formatted for a new cluster, and nothing is applied yet.
@@ -81,6 +87,10 @@ impl Reports {
         Reports(Arc::new(Mutex::new(Inner {
             cluster: cluster.to_owned(),
             max_format: LATEST_FORMAT,
+            target_format: 2,
+            has_waiting_deadline: false,
+            stamps_in: None,
+            queued: Vec::new(),
             version,
             level,
             is_new: false,
@@ -99,10 +109,32 @@ impl Reports {
         self.lock().max_format = format;
     }
 
+    /// Lets an existing cluster switch to the newest format, although it has no deadline.
+    pub fn upgrade_format(&self) {
+        self.lock().target_format = LATEST_FORMAT;
+    }
+
+    /// Whether the application has named a deadline, but the stored format has no clock yet.
+    pub fn has_waiting_deadline(&self) -> bool {
+        let inner = self.lock();
+        inner.has_waiting_deadline && inner.level.format < 3
+    }
+
+    /// Whether an append in this epoch must begin with a [`stamp`](super::stamp). Take the records
+    /// before this call, and read the clock after it.
+    pub fn is_stamping(&self, epoch: Epoch) -> bool {
+        self.lock().stamps_in == Some(epoch)
+    }
+
+    /// Replaces the records that the machine appends when it is woken, for a host without a handle.
+    pub fn replace_queued(&self, records: Vec<Bytes>) -> Vec<Bytes> {
+        std::mem::replace(&mut self.lock().queued, records)
+    }
+
     /// Whether this node, if it leads, is about to append the first record of a new cluster.
     pub fn is_new_cluster(&self) -> bool {
         let inner = self.lock();
-        inner.is_new && inner.max_format >= LATEST_FORMAT
+        inner.is_new && inner.max_format > 1
     }
 
     /// This node's divergence, if it has one.
@@ -161,20 +193,20 @@ impl Reports {
     /// A node without a report holds the level where it is. So does `is_complete == false`, which
     /// says that the leader may not have met every node yet.
     pub fn next_level(&self, now: Instant, members: &[NodeId], is_complete: bool) -> Option<Bytes> {
-        let Inner { level, nodes, .. } = &*self.lock();
+        let Inner { level, nodes, target_format, .. } = &*self.lock();
         let report = |id| nodes.get(id).filter(|node| now.since(node.at) < LIFETIME);
         let known: Vec<_> = members.iter().filter_map(report).collect();
         let has_all = known.len() == members.len();
         let lowest = known.iter().map(|node| node.version).min()?.max(level.required);
+        let common = known.iter().map(|node| u8::try_from(node.format).unwrap_or(u8::MAX)).min()?;
+        let possible = if has_all && is_complete { common.min(*target_format) } else { 1 };
         let is_due = match level.lowest {
-            _ if level.format < LATEST_FORMAT => {
-                let is_able = |node: &&Node| node.format >= u32::from(LATEST_FORMAT);
-                has_all && is_complete && known.iter().all(is_able)
-            }
+            _ if possible > level.format => true,
+            _ if level.format == 1 => false,
             None => has_all,
             Some(current) => lowest < current || (lowest > current && has_all && is_complete),
         };
-        is_due.then(|| Level::latest(Some(lowest)).record())
+        is_due.then(|| Level::new(level.format.max(possible), Some(lowest)).record())
     }
 
     /// On a leader: returns the record that asks every node for a digest, unless that would tell
@@ -184,8 +216,21 @@ impl Reports {
         // A node that has restarted from a snapshot has no digest, even if the cluster is idle.
         let is_unchecked = |node: &Node| node.version == inner.version && node.digests.is_empty();
         let is_due = inner.is_changed_since_digest || inner.nodes.values().any(is_unchecked);
-        let is_possible = inner.level.format >= LATEST_FORMAT && !inner.has_no_digest;
+        let is_possible = inner.level.format > 1 && !inner.has_no_digest;
         (is_due && is_possible).then(|| record::begin(record::CHECK).into())
+    }
+
+    pub(super) fn first_level(&self) -> Level {
+        Level::new(self.lock().max_format, None)
+    }
+
+    pub(super) fn on_deadline(&self) {
+        let mut inner = self.lock();
+        (inner.has_waiting_deadline, inner.target_format) = (true, inner.target_format.max(3));
+    }
+
+    pub(super) fn begin_stamping(&self, epoch: Epoch) {
+        self.lock().stamps_in = Some(epoch);
     }
 
     pub(super) fn set_new(&self, is_new: bool) {
@@ -224,8 +269,13 @@ impl Inner {
         let same = groups.remove(&own).map_or(1, |ids| ids.len() + 1);
         let rivals = groups.into_values().max_by_key(Vec::len).unwrap_or_default();
         // A node that copies the wrong state must not turn the verdict around.
-        let is_outnumbered = self.divergence.as_ref().is_some_and(|it| !it.majority.is_empty());
-        if is_outnumbered && !rivals.is_empty() {
+        if let Some(verdict) = &mut self.divergence
+            && !verdict.majority.is_empty()
+            && !rivals.is_empty()
+        {
+            if rivals.len() > verdict.majority.len() {
+                verdict.majority = rivals;
+            }
             return;
         }
         if rivals.len() < same {
@@ -244,7 +294,11 @@ impl Inner {
             true => {
                 "No majority shows which is right, so delete nothing, and start the other nodes"
             }
-            false => "Stop it, and start it with an empty directory and state",
+            false => {
+                "If the others have loaded a snapshot since, `snapshot` or `load` may lose data, \
+                 and this may be the only sound state: save it before a restart. Otherwise move its \
+                 directory and state away, and start it again"
+            }
         };
         let message = format!(
             "the state of node {node} differs from that of nodes {:?} at offset {at}{}. {step}. \
@@ -281,7 +335,7 @@ mod tests {
     #[test]
     fn the_level_rises_only_with_a_current_report_of_every_node_and_falls_with_one() {
         let (leader, held) = (node(5, None), node(5, None));
-        let level = |lowest| Some(Level::latest(Some(lowest)).record());
+        let level = |lowest| Some(Level::new(2, Some(lowest)).record());
         held.set_max_format(1);
         [1, 2].into_iter().for_each(|id| send(&leader, id, &leader, at(0)));
         assert_eq!(leader.next_level(at(0), &ALL, true), None);
@@ -292,11 +346,27 @@ mod tests {
         assert_eq!(leader.next_level(at(0), &ALL, true), level(4));
         assert_eq!(leader.next_level(at(3), &ALL, true), None);
 
-        leader.on_changed(Level { required: 2, ..Level::latest(Some(4)) });
+        leader.on_changed(Level { required: 2, ..Level::new(2, Some(4)) });
         [1, 2].into_iter().for_each(|id| send(&leader, id, &leader, at(9)));
         assert_eq!(leader.next_level(at(9), &ALL, true), None);
         send(&node(1, None), 2, &leader, at(9));
         assert_eq!(leader.next_level(at(9), &ALL, false), level(2));
+    }
+
+    #[test]
+    fn format_3_needs_every_node_and_a_deadline_or_the_setting() {
+        for request in [Reports::on_deadline, Reports::upgrade_format] {
+            let (leader, old) = (node(0, None), node(0, None));
+            old.set_max_format(2);
+            leader.on_changed(Level::new(2, Some(0)));
+            (1..=3).for_each(|id| send(&leader, id, &leader, at(0)));
+            assert_eq!(leader.next_level(at(0), &ALL, true), None);
+            request(&leader);
+            assert_eq!(leader.next_level(at(0), &ALL, true), Some(Level::new(3, Some(0)).record()));
+            assert_eq!(leader.next_level(at(0), &ALL, false), None);
+            send(&old, 3, &leader, at(0));
+            assert_eq!(leader.next_level(at(0), &ALL, true), None);
+        }
     }
 
     #[test]

@@ -15,6 +15,7 @@ pub use self::reader::SnapshotReader;
 pub use self::threads::SnapshotWriter;
 use super::codec::{Mode, with_mode};
 use super::error::guarded;
+use super::header::Header;
 use super::level::Level;
 use super::record::{self, PREFIX_LEN};
 use super::sessions::Sessions;
@@ -89,7 +90,17 @@ impl Snapshot {
         Snapshot::try_new([Err::<(), _>(reason.into())])
     }
 
-    pub(super) fn into_records(mut self, level: Level, sessions: &Sessions) -> SnapshotRecords {
+    /// Reads all items, and returns their number.
+    pub(super) fn count(self) -> Result<u64> {
+        self.0.map(|it| Ok(u64::from(record::split(&it?)?.0 == record::STATE))).sum()
+    }
+
+    pub(super) fn into_records(
+        mut self,
+        level: Level,
+        header: &Header,
+        sessions: &Sessions,
+    ) -> SnapshotRecords {
         let can_split = level.format > 1;
         let mut has_failed = false;
         let state = iter::from_fn(move || {
@@ -102,7 +113,8 @@ impl Snapshot {
             let failure = record.as_ref().err().map(|reason| failure(reason));
             record.into_iter().flat_map(split).chain(failure.into_iter().flatten())
         });
-        let level = can_split.then(|| level.record()).into_iter();
+        let header = (level.format > 2).then(|| record::with_value(record::HEADER, header));
+        let level = can_split.then(|| level.record()).into_iter().chain(header);
         Box::new(level.chain(sessions.records()).chain(state).chain([end()]))
     }
 }

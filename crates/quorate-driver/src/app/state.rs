@@ -1,11 +1,15 @@
 //! The replicated state: the application, its sessions and its place in the log.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 
 use super::codec::{put_field, take, take_field, with_mode};
 use super::error::guarded;
+use super::header::{self, Header, Scratch};
 use super::level::Level;
+use super::origin::Origin;
 use super::record::{self, Body, Record};
 use super::sessions::Sessions;
 use super::{
@@ -51,6 +55,13 @@ pub(super) struct State<A> {
     pub(super) version: u32,
     /// Whether the last batch has asked for a digest.
     pub(super) is_digest_due: bool,
+    pub(super) header: Header,
+    /// The application's next deadline, as of the last commit.
+    pub(super) deadline: Option<Duration>,
+    /// This node's state before its first command, if it is one of the cluster's first voters.
+    pub(super) own_origin: Option<Origin>,
+    pub(super) scratch: Option<Scratch<A>>,
+    pub(super) ignores_digest: bool,
     sessions: Sessions,
 }
 
@@ -61,10 +72,13 @@ impl<A: App> State<A> {
         log_has: impl FnOnce(OffsetAndEpoch) -> bool,
     ) -> Result<State<A>, StateError> {
         let (mut sessions, mut level, mut version) = (Sessions::default(), Level::FIRST, 0);
+        let (mut header, mut deadline) = (Header::default(), None);
         let stored = guarded(|| {
-            let restore = |entries: Vec<_>| restore(&entries, cluster, &mut sessions, &mut level);
+            let restore = |entries: Vec<_>| {
+                restore(&entries, cluster, &mut sessions, &mut level, &mut header)
+            };
             let stored = app.open()?.map(restore).transpose()?;
-            version = app.version();
+            (version, deadline) = (app.version(), app.next_deadline());
             level.check_version(version).map(|()| stored)
         });
         let stored = stored.map_err(StateError::Open)?;
@@ -86,6 +100,11 @@ impl<A: App> State<A> {
             level,
             version,
             is_digest_due: false,
+            header,
+            deadline,
+            own_origin: None,
+            scratch: None,
+            ignores_digest: false,
             sessions,
         })
     }
@@ -98,6 +117,7 @@ impl<A: App> State<A> {
     ) -> Result<Vec<Applied<A::Reply>>, String> {
         let mut at = Context::new(batch.base_offset(), batch.epoch(), batch.timestamp());
         let mut results = Vec::new();
+        self.header.digest = None;
         let applied = self.shared.clone().change(|app| {
             for (offset, bytes) in batch.records() {
                 at.offset = offset;
@@ -125,7 +145,11 @@ impl<A: App> State<A> {
         }
         self.level.required = self.level.required.max(record.required);
         self.level.check_version(self.version)?;
-        let (level, at) = (self.level, Context { version: self.level.required, ..at });
+        if let Body::Stamp(reading) = record.body {
+            self.header.clock.on_stamp(at.epoch, reading);
+        }
+        let (level, time) = (self.level, self.header.clock.time);
+        let at = Context { version: level.required, time, ..at };
         let mut apply = |command| match level.format {
             1 => with_mode(level.log_mode(), || app.apply(&at, Codec::decode(command)?)),
             _ => app.apply(&at, with_mode(level.log_mode(), || Codec::decode(command))?),
@@ -153,6 +177,18 @@ impl<A: App> State<A> {
                 self.level.change(level);
                 return Ok(Ok(None));
             }
+            Body::Stamp(_) => {
+                if app.next_deadline().is_some_and(|deadline| deadline <= time) {
+                    app.on_deadline(&at)?;
+                }
+                return Ok(Ok(None));
+            }
+            Body::Origin(first) => {
+                let own = self.own_origin.or_else(|| Origin::of(app));
+                own.map_or(Ok(()), |own| own.check(&first))?;
+                self.header.origin = Some(first);
+                return Ok(Ok(None));
+            }
             Body::Check => {
                 self.is_digest_due = true;
                 return Ok(Ok(None));
@@ -163,6 +199,7 @@ impl<A: App> State<A> {
 
     /// Moves past a batch of control records.
     pub(super) fn skip(&mut self, end: OffsetAndEpoch) -> Result<(), String> {
+        self.header.digest = None;
         let committed = self.shared.clone().change(|app| self.commit(app, end));
         committed.map_err(|error| format!("cannot commit offset {}: {error}", end.offset))
     }
@@ -173,33 +210,65 @@ impl<A: App> State<A> {
         records: &mut dyn Iterator<Item = Bytes>,
     ) -> Result<(), String> {
         let loaded = self.shared.clone().change(|app| {
-            let (level, mut reader) = SnapshotReader::open(records, &mut self.sessions)?;
+            let (level, mut reader) =
+                SnapshotReader::open(records, &mut self.sessions, &mut self.header)?;
             level.check_version(self.version)?;
+            // A first voter that is late has not seen the first record, and may have the only data.
+            let own = self.own_origin.filter(|own| own.items > 0 && self.level == Level::FIRST);
+            own.zip(self.header.origin).map_or(Ok(()), |(own, first)| own.check(&first))?;
             self.level = level;
             app.load(&mut reader)?;
             reader.finish()?;
-            self.commit(app, id)
+            self.commit(app, id)?;
+            Ok(self.check_digest(app)?)
         });
         loaded.map_err(|error| format!("cannot load snapshot {id}: {error}"))
     }
 
+    /// Checks a state that has applied nothing since it loaded a snapshot.
+    pub(super) fn check_digest(&self, app: &A) -> Result<(), String> {
+        let Err(error) = self.header.check(app) else { return Ok(()) };
+        if self.ignores_digest {
+            tracing::error!(target: "quorate_node::app", error, "ignoring a snapshot's digest");
+            return Ok(());
+        }
+        Err(format!(
+            "{error}. Do not restart the other nodes, which may have the only sound state. The \
+             guide has the next steps under \"Detecting divergence\", and \
+             `Builder::ignore_snapshot_digest` starts this node regardless"
+        ))
+    }
+
     pub(super) fn snapshot(&self) -> Option<SnapshotRecords> {
-        let snapshot = self.shared.read(|app| guarded(|| app.snapshot()))?;
-        Some(snapshot.unwrap_or_else(Snapshot::failed).into_records(self.level, &self.sessions))
+        let needs_digest = self.level.format > 2 || self.scratch.is_some();
+        let (digest, snapshot) = self.shared.read(|app| {
+            (needs_digest.then(|| header::digest(app)).flatten(), guarded(|| app.snapshot()))
+        })?;
+        let header = Header { digest: digest.map(|digest| (self.version, digest)), ..self.header };
+        let mut snapshot = snapshot.unwrap_or_else(Snapshot::failed);
+        if let Some(scratch) = &self.scratch {
+            snapshot = header.verify(snapshot, scratch.clone());
+        }
+        Some(snapshot.into_records(self.level, &header, &self.sessions))
     }
 
     fn commit(&mut self, app: &mut A, position: OffsetAndEpoch) -> Result<()> {
-        self.position = position;
+        (self.position, self.deadline) = (position, app.next_deadline());
         let sessions = self.sessions.take_changes();
         if self.resumed.is_none() {
             return Ok(());
         }
-        let has_level = self.level.format > 1;
-        let mut entry =
-            record::begin(if has_level { record::POSITION_AND_LEVEL } else { record::POSITION });
+        let mut entry = record::begin(match self.level.format {
+            1 => record::POSITION,
+            2 => record::POSITION_AND_LEVEL,
+            _ => record::POSITION_AND_HEADER,
+        });
         position.offset.0.encode(&mut entry)?;
         position.epoch.0.encode(&mut entry)?;
-        if has_level {
+        if self.level.format > 2 {
+            put_field(&self.header, &mut entry)?;
+        }
+        if self.level.format > 1 {
             put_field(&self.cluster, &mut entry)?;
             self.level.encode(&mut entry)?;
         } else {
@@ -215,12 +284,13 @@ impl<A> Drop for State<A> {
     }
 }
 
-/// Restores the sessions and the level from a progress table, and returns its position and cluster id.
+/// Restores the contents of a progress table, and returns its position and cluster id.
 fn restore(
     entries: &[(u64, Vec<u8>)],
     cluster: &str,
     sessions: &mut Sessions,
     level: &mut Level,
+    header: &mut Header,
 ) -> Result<(OffsetAndEpoch, String)> {
     let start = OffsetAndEpoch::new(Offset::ZERO, Epoch(0));
     let mut found = entries.is_empty().then(|| (start, cluster.to_owned()));
@@ -228,13 +298,21 @@ fn restore(
         match (*key, record::split(entry)?) {
             (
                 POSITION_KEY,
-                (kind @ (record::POSITION | record::POSITION_AND_LEVEL), mut fields),
+                (
+                    kind @ (record::POSITION
+                    | record::POSITION_AND_LEVEL
+                    | record::POSITION_AND_HEADER),
+                    mut fields,
+                ),
             ) => {
                 let offset = Offset(i64::from_be_bytes(take(&mut fields)?));
                 let epoch = Epoch(i32::from_be_bytes(take(&mut fields)?));
-                if kind == record::POSITION_AND_LEVEL {
+                if kind == record::POSITION_AND_HEADER {
+                    *header = Header::decode(take_field(&mut fields)?)?;
+                }
+                if kind != record::POSITION {
                     let cluster = take_field(&mut fields)?;
-                    (*level, fields) = (Level::decode(fields)?, cluster);
+                    (*level, fields) = (Level::decode(kind, fields)?, cluster);
                 }
                 found = Some((OffsetAndEpoch::new(offset, epoch), String::decode(fields)?));
             }

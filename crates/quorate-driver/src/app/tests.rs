@@ -1,4 +1,5 @@
 mod format_2;
+mod format_3;
 
 use std::net::Ipv4Addr;
 use std::sync::mpsc;

@@ -48,6 +48,9 @@ pub enum ReadError {
     /// The node has stopped.
     #[error("the node has stopped")]
     Stopped,
+    /// A majority of the voters has another [digest](crate::app::App::digest) than this node.
+    #[error("this node's state differs from that of most voters; use another node")]
+    Diverged,
 }
 
 struct Read {

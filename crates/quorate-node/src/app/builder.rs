@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{Endpoint, Endpoints, ListenerName};
-use quorate_driver::app::{LATEST_FORMAT, Machine, Proposal, Writer};
+use quorate_driver::app::{LATEST_FORMAT, Machine, Proposal, Scratch, Writer};
 use quorate_driver::service::Authorizer;
 use quorate_driver::{Directory, OpenError, random_directory_id};
 use quorate_network::{Connector, ListenerSecurity};
@@ -18,7 +18,7 @@ use super::join::{Membership, become_voter};
 use super::link::Link;
 use super::replicated::Inner;
 use super::sender::Sender;
-use super::{App, FormatError, LISTENER, Replicated, StartError};
+use super::{App, FormatError, LISTENER, Replicated, StartError, initial_state};
 use crate::readiness::Readiness;
 use crate::{Node, NodeConfig};
 
@@ -40,13 +40,16 @@ pub struct Builder<A> {
     snapshot_bytes: Option<u64>,
     max_sessions: u32,
     max_format: u8,
+    upgrade_format: bool,
+    ignore_snapshot_digest: bool,
+    serve_when_outvoted: bool,
     pipelining: bool,
     digest_interval: Duration,
     connector: Connector,
     security: Option<ListenerSecurity>,
     authorizer: Option<Arc<dyn Authorizer>>,
     configure: Vec<Configure>,
-    app: std::marker::PhantomData<fn(A)>,
+    scratch: Option<Scratch<A>>,
 }
 
 impl<A: App> Builder<A> {
@@ -61,13 +64,16 @@ impl<A: App> Builder<A> {
             snapshot_bytes: None,
             max_sessions: 10_000,
             max_format: LATEST_FORMAT,
+            upgrade_format: false,
+            ignore_snapshot_digest: false,
+            serve_when_outvoted: false,
             pipelining: true,
             digest_interval: Duration::from_secs(60),
             connector: Connector::default(),
             security: None,
             authorizer: None,
             configure: Vec::new(),
-            app: std::marker::PhantomData,
+            scratch: None,
         }
     }
 
@@ -141,13 +147,45 @@ impl<A: App> Builder<A> {
         Builder { max_sessions, ..self }
     }
 
-    /// Sets the newest stored format that this node agrees to. The default is the newest one, 2.
+    /// Sets the newest stored format that this node agrees to. The default is the newest one, 3,
+    /// in which a new cluster begins. Release 0.1.2 reads up to format 2.
     ///
     /// A cluster that release 0.1.1 created switches to format 2 a few seconds after its last node
     /// was upgraded, and that release cannot open it afterwards. Set 1 on all nodes to keep the way
     /// back open. The setting has no effect once the cluster has switched.
     pub fn max_format(self, max_format: u8) -> Self {
         Builder { max_format, ..self }
+    }
+
+    /// Lets this node, while it leads, switch an existing cluster to stored format 3 once all nodes
+    /// read it. Snapshots then carry the [digest](App::digest), and there is no way back to release
+    /// 0.1.2. By default, the cluster switches only for its first [deadline](App::next_deadline).
+    pub fn upgrade_format(self, upgrade_format: bool) -> Self {
+        Builder { upgrade_format, ..self }
+    }
+
+    /// Loads each new snapshot into an application that `scratch` creates, and compares the
+    /// [digests](App::digest). If they differ, the snapshot fails and the node keeps its log.
+    ///
+    /// This needs the memory or disk space of a second state. A state on disk must use a temporary
+    /// database of its own.
+    pub fn trial_load(
+        self,
+        scratch: impl Fn() -> super::Result<A> + Send + Sync + 'static,
+    ) -> Self {
+        Builder { scratch: Some(Arc::new(scratch)), ..self }
+    }
+
+    /// If set, a snapshot whose [digest](App::digest) differs after the load is logged instead of
+    /// stopping the node. **This accepts the loss of whatever the snapshot lacks.**
+    pub fn ignore_snapshot_digest(self, ignore_snapshot_digest: bool) -> Self {
+        Builder { ignore_snapshot_digest, ..self }
+    }
+
+    /// If set, this node serves reads and writes although a majority of the voters has another
+    /// [digest](App::digest). By default, only [`Replicated::read_local`] works then.
+    pub fn serve_when_outvoted(self, serve_when_outvoted: bool) -> Self {
+        Builder { serve_when_outvoted, ..self }
     }
 
     /// Sets how often this node, while it leads, has all nodes compare their
@@ -218,16 +256,24 @@ impl<A: App> Builder<A> {
         let writer = random.as_bytes()[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte));
         let cluster = directory.cluster_id();
         let writes = Writer::new(writer, cluster, config.core.max_batch_bytes);
-        let link = Arc::new(Link::new(directory.node(), writes, self.timeout));
+        let mut link = Link::new(directory.node(), writes, self.timeout);
+        link.serves_when_outvoted = self.serve_when_outvoted;
+        let link = Arc::new(link);
         directory.voters().into_iter().for_each(|voters| link.set_voters(voters));
         let updates = link.clone();
         let report = move |update| updates.on_update(update);
-        let machine = Machine::open(app, cluster, writer, |at| directory.has_position(at), report)?
-            .with_authorizer(self.authorizer);
+        let mut machine =
+            Machine::open(app, cluster, writer, |at| directory.has_position(at), report)?
+                .with_authorizer(self.authorizer);
         link.set_resumed(crate::StateMachine::resumes_at(&machine));
         let (state, core) = (machine.state(), config.core.clone());
         let reports = machine.reports();
         reports.set_max_format(self.max_format.min(LATEST_FORMAT));
+        if self.upgrade_format {
+            reports.upgrade_format();
+        }
+        machine.check_snapshots(self.scratch, self.ignore_snapshot_digest)?;
+        let (directory, needs_snapshot) = initial_state::adopt(directory, &mut machine)?;
         // `configure` can set the interval too.
         let is_scaled = self.snapshot_bytes.is_none()
             && config.snapshots.bytes_between == MIN_SNAPSHOT_INTERVAL_BYTES;
@@ -238,15 +284,13 @@ impl<A: App> Builder<A> {
             builder = builder.listener_security(ListenerName::new(LISTENER), security);
         }
         let node = Arc::new(builder.start_service(machine)?);
-        let sender = Sender::new(
-            &link,
-            node.handle(),
-            &core,
-            &self.connector,
-            reports,
-            self.digest_interval,
-        );
+        let sender =
+            Sender::new(&link, &node, &core, &self.connector, reports, self.digest_interval);
         node.runtime.spawn(sender.run());
+        if needs_snapshot {
+            let (handle, status) = (node.handle().clone(), link.status.subscribe());
+            node.runtime.spawn(initial_state::snapshot_after_first_batch(handle, status));
+        }
         let advertised = core.endpoints.get(&core.default_listener).cloned();
         let readiness = Readiness::new(core.fetch_timeout, "the application").into();
         let admin =

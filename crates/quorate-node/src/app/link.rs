@@ -1,5 +1,6 @@
 //! The state that callers, the apply thread and the sender share.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -26,6 +27,9 @@ pub(super) struct Link<R> {
     writer: Mutex<Writer<Waiter<R>, R>>,
     capacity: Semaphore,
     failure: OnceLock<String>,
+    /// Whether a majority of the voters has another digest.
+    is_outvoted: AtomicBool,
+    pub(super) serves_when_outvoted: bool,
     pub(super) clock: Clock,
     pub(super) timeout: Duration,
     pub(super) status: watch::Sender<Status>,
@@ -43,6 +47,8 @@ impl<R> Link<R> {
             writer: Mutex::new(writer),
             capacity: Semaphore::new(MAX_PENDING_BYTES as usize),
             failure: OnceLock::new(),
+            is_outvoted: AtomicBool::new(false),
+            serves_when_outvoted: false,
             clock: Clock::start(),
             timeout,
             status: watch::Sender::new(Status::new(id)),
@@ -54,6 +60,9 @@ impl<R> Link<R> {
 
     /// Waits for memory, queues a write and waits for its end.
     pub(super) async fn write(&self, proposal: Proposal) -> Outcome<R> {
+        if self.refuses_clients() {
+            return Err(WriteError::Diverged);
+        }
         let bytes = u32::try_from(proposal.size()).unwrap_or(u32::MAX);
         let bytes = bytes.saturating_add(WRITE_OVERHEAD).min(MAX_PENDING_BYTES);
         // The memory is in use until the write ends, even if its caller stops waiting.
@@ -62,7 +71,18 @@ impl<R> Link<R> {
         self.update(|writer| {
             writer.submit(proposal, self.clock.now() + self.timeout, Waiter(reply, bytes));
         });
-        outcome.await.unwrap_or(Err(WriteError::Unknown))
+        outcome.await.ok().filter(|_| !self.refuses_clients()).unwrap_or(Err(WriteError::Unknown))
+    }
+
+    /// Records the nodes that outnumber this one with another digest.
+    pub(super) fn set_rivals(&self, rivals: &[i32]) {
+        let voters = &self.status.borrow().voters;
+        let against = voters.iter().filter(|id| rivals.contains(id)).count();
+        self.is_outvoted.store(against > voters.len() / 2, Relaxed);
+    }
+
+    pub(super) fn refuses_clients(&self) -> bool {
+        !self.serves_when_outvoted && self.is_outvoted.load(Relaxed)
     }
 
     /// Fails the writes that have not been queued yet, and all later ones.

@@ -52,6 +52,9 @@ impl<A: App> Replicated<A> {
         &self,
         mut read: impl FnOnce(&A) -> T,
     ) -> Result<T, ReadError> {
+        if self.0.link.refuses_clients() {
+            return Err(ReadError::Diverged);
+        }
         let state = &self.0.state;
         let mut waiting: Option<(watch::Receiver<Offset>, _)> = None;
         loop {

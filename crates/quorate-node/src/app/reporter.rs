@@ -14,6 +14,8 @@ use super::sender::Sender;
 /// The first interval after a leader change. It doubles with each report.
 const FIRST_INTERVAL: Duration = Duration::from_millis(25);
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The time for which a deadline waits for the stored format before the leader warns.
+const DEADLINE_WARNING: Duration = Duration::from_secs(10);
 /// An observer counts until it has not fetched for this long, so that it can restart.
 const OBSERVER_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -27,6 +29,7 @@ impl<R: Send + 'static> Sender<R> {
     ) {
         let (clock, mut interval, mut client) = (self.link.clock, FIRST_INTERVAL, None);
         let (elected_at, mut checked_at) = (clock.now(), clock.now());
+        let mut warn_at = elected_at + DEADLINE_WARNING;
         loop {
             let (request, on_response) = self.reports.report(self.id);
             let response = match leader {
@@ -47,6 +50,15 @@ impl<R: Send + 'static> Sender<R> {
                 if !records.is_empty() {
                     // If this fails, a later round finds the same change again.
                     drop(self.handle.append(token, records));
+                }
+                if !self.reports.has_waiting_deadline() {
+                    warn_at = now + DEADLINE_WARNING;
+                } else if now >= warn_at {
+                    warn_at = now + 6 * DEADLINE_WARNING;
+                    tracing::warn!(
+                        "no deadline passes until the cluster has stored format 3; upgrade and \
+                         start all voters and observers, and check `max_format`"
+                    );
                 }
                 self.hand_over_if_diverged(&quorum).await;
             }
@@ -86,7 +98,9 @@ impl<R: Send + 'static> Sender<R> {
 
     /// Updates the alarms and the status, and returns the leader's view of the replicas.
     async fn publish(&self) -> Option<QuorumDescription> {
-        let (at, message) = self.reports.divergence().map(|it| (it.at, it.message)).unzip();
+        let divergence = self.reports.divergence();
+        self.link.set_rivals(divergence.as_ref().map_or(&[], |it| &it.majority));
+        let (at, message) = divergence.map(|it| (it.at, it.message)).unzip();
         let (quorum, error) = self.handle.on_app_report(message).await?;
         self.link.status.send_if_modified(|status| {
             let is_changed = (status.diverged_at, &status.snapshot_error) != (at, &error);

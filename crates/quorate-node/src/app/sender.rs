@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use quorate_core::config::Config;
 use quorate_core::{Epoch, ListenerName, NodeId};
-use quorate_driver::app::{Reports, Writer};
+use quorate_driver::app::{Reports, Writer, stamp};
+use quorate_driver::service::Context;
 use quorate_driver::{LeaderToken, Leadership, Outcome};
 use quorate_network::{Client, Connector};
 use quorate_wire::message::EnvelopeRequest;
@@ -15,7 +16,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::link::Link;
 use super::pace::Pace;
-use crate::Handle;
+use crate::clock::Clock;
+use crate::{Handle, Node};
 
 const BACKOFF: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
@@ -28,6 +30,8 @@ const MAX_FORWARDED_BYTES: usize = 1 << 20;
 /// Half of the writer's slots. The other half is spread over a round trip, so that a burst cannot
 /// make later writes wait for all of it.
 const UNPACED_SLOTS: u32 = 16;
+/// An upper bound of the size of a batch header and a stamp.
+const STAMPED_BATCH_OVERHEAD: usize = 128;
 /// The time for which a shutdown waits for unfinished writes.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -45,6 +49,8 @@ pub(super) struct Sender<R> {
     pub(super) handle: Handle,
     pub(super) id: NodeId,
     listener: ListenerName,
+    service_clock: Clock,
+    max_batch_bytes: usize,
     pub(super) request_timeout: Duration,
     pub(super) fetch_timeout: Duration,
     pub(super) reports: Reports,
@@ -55,7 +61,7 @@ pub(super) struct Sender<R> {
 impl<R: Send + 'static> Sender<R> {
     pub(super) fn new(
         link: &Arc<Link<R>>,
-        handle: &Handle,
+        node: &Node,
         config: &Config,
         connector: &Connector,
         reports: Reports,
@@ -63,7 +69,9 @@ impl<R: Send + 'static> Sender<R> {
     ) -> Sender<R> {
         Sender {
             link: link.clone(),
-            handle: handle.clone(),
+            handle: node.handle().clone(),
+            service_clock: node.clock,
+            max_batch_bytes: config.max_batch_bytes,
             id: config.node,
             listener: config.default_listener.clone(),
             request_timeout: config.request_timeout,
@@ -160,10 +168,15 @@ impl<R: Send + 'static> Sender<R> {
         let pace = Arc::new(Mutex::new(Pace::new(Instant::now())));
         loop {
             self.wait_for_work(token.epoch()).await;
-            let Some((batch, records)) = self.link.writer().next_batch(token.epoch()) else {
+            let Some((batch, mut records)) = self.link.writer().next_batch(token.epoch()) else {
                 // Only a forwarded request can be left, and a leader has none in its own epoch.
                 return std::future::pending().await;
             };
+            if self.reports.is_stamping(token.epoch()) && !self.stamp(&token, &mut records).await {
+                self.link.update(|writer| writer.on_not_appended(&batch));
+                sleep(BACKOFF).await;
+                continue;
+            }
             let is_small = records.iter().map(bytes::Bytes::len).sum::<usize>() < PIPELINED_BYTES;
             let (outcome, link) = (self.handle.append(&token, records), self.link.clone());
             let (began, measured) = (Instant::now(), pace.clone());
@@ -180,6 +193,17 @@ impl<R: Send + 'static> Sender<R> {
                 drop(timeout(MAX_LINGER, ended).await);
             }
         }
+    }
+
+    /// Puts a stamp before the records. Returns `false` if it needs a batch of its own, which fails.
+    async fn stamp(&self, token: &LeaderToken, records: &mut Vec<bytes::Bytes>) -> bool {
+        let stamp = stamp(self.service_clock.now());
+        let bytes: usize = records.iter().map(|it| it.len() + Context::RECORD_OVERHEAD).sum();
+        if bytes + STAMPED_BATCH_OVERHEAD <= self.max_batch_bytes {
+            records.insert(0, stamp);
+            return true;
+        }
+        matches!(self.handle.append(token, vec![stamp]).await, Outcome::Committed { .. })
     }
 
     async fn forward(&self, epoch: Epoch, leader: NodeId) {

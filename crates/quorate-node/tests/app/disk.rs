@@ -12,7 +12,9 @@ use quorate_node::app::{
 #[derive(Clone, Default)]
 pub(crate) struct Stored {
     pub(crate) sum: u64,
-    progress: BTreeMap<u64, Vec<u8>>,
+    pub(crate) progress: BTreeMap<u64, Vec<u8>>,
+    /// Added at each load, as by a lossy snapshot.
+    pub(crate) error: u64,
 }
 
 #[derive(Default)]
@@ -44,7 +46,12 @@ impl App for Sum {
 
     fn load(&mut self, from: &mut SnapshotReader<'_>) -> Result<()> {
         (self.sum, self.loads) = (from.read()?, self.loads + 1);
+        self.sum += self.stored.lock().unwrap().error;
         Ok(())
+    }
+
+    fn digest(&self) -> Result<Option<u64>> {
+        Ok(Some(self.stored.lock().unwrap().sum))
     }
 
     fn open(&mut self) -> Result<Option<Vec<(u64, Vec<u8>)>>> {
@@ -99,7 +106,7 @@ async fn a_state_resumes_with_its_sessions_and_only_on_its_own_log() {
         let node = start(dir.path(), &stored).await.unwrap();
         assert_eq!(node.write_once(session.id(), 3, 100).await.unwrap().reply, 111);
         let found = node.read(|app| (app.sum, app.applies, app.loads)).await;
-        assert_eq!((found, node.status().format), (Ok((111, applies, loads)), 2));
+        assert_eq!((found, node.status().format), (Ok((111, applies, loads)), 3));
         node.shutdown().await.unwrap();
     }
 

@@ -1,9 +1,11 @@
 //! The typed API, on real sockets and files.
 
+mod digests;
 mod disk;
 mod download;
 mod fairness;
 mod fleet;
+mod initial_state;
 mod joining;
 mod lifecycle;
 mod messages;
@@ -11,6 +13,7 @@ mod metrics;
 mod old_releases;
 mod recovery;
 mod stalls;
+mod timers;
 mod versions;
 mod writes;
 

@@ -128,7 +128,12 @@ async fn an_old_cluster_changes_its_format_only_when_voters_and_observers_agree(
 #[tokio::test]
 async fn a_replica_that_differs_raises_an_alarm_with_the_offset() {
     let app = |id| Release { version: 0, sum: 0, error: u64::from(id == 2) };
-    let settings = |it| patient(it).digest_interval(Duration::from_millis(100));
+    let settings = |it| {
+        patient(it)
+            .max_format(2)
+            .serve_when_outvoted(true)
+            .digest_interval(Duration::from_millis(100))
+    };
     let mut cluster = Cluster::start_with(3, app, settings).await.unwrap();
     let written = cluster.node(2).write(0).await.unwrap();
     cluster.node(2).snapshot().await.unwrap();

@@ -1,6 +1,7 @@
 //! The wrapper that reports what an application applies.
 
 use std::sync::mpsc::Sender;
+use std::time::Duration;
 
 use quorate_core::Offset;
 use quorate_driver::app::{App, Codec, Context, Result, Snapshot, SnapshotReader};
@@ -15,15 +16,18 @@ pub(super) struct Application {
     pub(super) reply: u64,
 }
 
+/// A call of `apply`, or else of `on_deadline`.
+pub(super) type Call = (Context, Option<Application>);
+
 /// An application whose commands carry an id, so that a checker can follow them.
 #[derive(Debug)]
 pub struct Checked<A> {
     app: A,
-    report: Option<Sender<Application>>,
+    report: Option<Sender<Call>>,
 }
 
 impl<A> Checked<A> {
-    pub(super) fn new(app: A, report: Option<Sender<Application>>) -> Checked<A> {
+    pub(super) fn new(app: A, report: Option<Sender<Call>>) -> Checked<A> {
         Checked { app, report }
     }
 }
@@ -35,6 +39,8 @@ pub(super) fn digest(reply: &impl Codec) -> u64 {
     digest.value()
 }
 
+// A method that is not forwarded would go untested.
+#[deny(clippy::missing_trait_methods)]
 impl<A: App> App for Checked<A> {
     type Command = (u64, A::Command);
     type Reply = A::Reply;
@@ -42,7 +48,8 @@ impl<A: App> App for Checked<A> {
     fn apply(&mut self, at: &Context, (id, command): Self::Command) -> Result<A::Reply> {
         let reply = self.app.apply(at, command)?;
         if let Some(report) = &self.report {
-            report.send(Application { command: id, offset: at.offset, reply: digest(&reply) })?;
+            let applied = Application { command: id, offset: at.offset, reply: digest(&reply) };
+            report.send((*at, Some(applied)))?;
         }
         Ok(reply)
     }
@@ -61,5 +68,26 @@ impl<A: App> App for Checked<A> {
 
     fn commit(&mut self, progress: &[(u64, Option<Vec<u8>>)]) -> Result<()> {
         self.app.commit(progress)
+    }
+
+    fn version(&self) -> u32 {
+        self.app.version()
+    }
+
+    fn required_version((_, command): &Self::Command) -> u32 {
+        A::required_version(command)
+    }
+
+    fn digest(&self) -> Result<Option<u64>> {
+        self.app.digest()
+    }
+
+    fn next_deadline(&self) -> Option<Duration> {
+        self.app.next_deadline()
+    }
+
+    fn on_deadline(&mut self, at: &Context) -> Result<()> {
+        self.report.iter().try_for_each(|report| report.send((*at, None)))?;
+        self.app.on_deadline(at)
     }
 }

@@ -11,20 +11,22 @@ use bytes::Bytes;
 use quorate_core::{Epoch, Instant};
 use quorate_driver::StateMachine as _;
 use quorate_driver::app::{
-    App, Level, Machine, Output, Proposal, SessionId, Update, WriteError, Writer,
+    App, Level, Machine, Output, Proposal, Reports, SessionId, SharedState, Update, WriteError,
+    Writer,
 };
-use quorate_driver::service::{HostConfig, ReplyId, ServiceHost};
+use quorate_driver::service::{HostConfig, ReplyId, ServiceHost, ServiceInput};
 use quorate_rpc::ApiKey;
 use quorate_rpc::client::decode_answer;
 use quorate_wire::frame::{SIZE_LEN, encode_request};
 
-use super::Apps;
-use super::checked::{Application, Checked, digest};
+use super::checked::{Call, Checked, digest};
 use super::history::{self, History};
+use super::leases::{self, ClockChecker};
+use super::{Apps, reports};
 use crate::clock::{MS, Micros, SECOND};
 use crate::counters::Extra;
 use crate::facts::{Facts, Seen};
-use crate::machine::CLUSTER;
+use crate::machine::{CLUSTER, node_id};
 use crate::plan::{Network, Plan};
 use crate::random::Random;
 use crate::service::{ClientEvent, Clients, Effect};
@@ -38,23 +40,29 @@ pub(super) struct AppClients<A: App> {
     network: Network,
     max_batch_bytes: usize,
     max_sessions: u32,
-    /// Whether the cluster begins in the latest stored format, instead of staying in the first.
+    /// Whether the cluster begins in the latest stored format, instead of the first.
     is_new_cluster: bool,
+    /// The time of the next round of reports. The first one lets an old cluster change its format.
+    report_at: Micros,
     write_timeout: Micros,
     quiet_at: Micros,
     now: Micros,
     last_id: u64,
     timers: BTreeMap<(Micros, u64), Timer>,
     effects: Vec<Effect>,
-    nodes: BTreeMap<usize, Node<A::Reply>>,
+    nodes: BTreeMap<usize, Node<A>>,
     sessions: [Session; SESSIONS],
-    applications: (Sender<Application>, Receiver<Application>),
+    applications: (Sender<Call>, Receiver<Call>),
+    clock: ClockChecker,
     history: History,
 }
 
-struct Node<R> {
-    writer: Writer<Caller, R>,
-    updates: Receiver<Update<R>>,
+struct Node<A: App> {
+    writer: Writer<Caller, A::Reply>,
+    updates: Receiver<Update<A::Reply>>,
+    reports: Reports,
+    state: SharedState<Checked<A>>,
+    level: Option<Level>,
     leader: Option<(Epoch, usize)>,
     /// The request in flight, and the time at which it times out.
     call: Option<(ReplyId, Micros)>,
@@ -90,6 +98,9 @@ impl<A: App> AppClients<A> {
             max_batch_bytes: plan.disk.max_batch_bytes,
             max_sessions: random.pick(&[3, 100]),
             is_new_cluster: seed % 2 == 1,
+            report_at: [plan.quiet_at, 0, plan.quiet_at / 4, 0]
+                [usize::from(seed.to_le_bytes()[0] % 4)],
+            clock: ClockChecker::new(plan),
             write_timeout: random.pick(&[100 * MS, SECOND, 5 * SECOND]),
             quiet_at: plan.quiet_at,
             random,
@@ -142,13 +153,37 @@ impl<A: App> AppClients<A> {
         match self.sessions.get_mut(random.index(2 * SESSIONS)) {
             Some(session) => drop(session.command.get_or_insert((command, random.number()))),
             None => {
-                let proposal = Proposal::command(&(command, (self.apps.command)(pick)), None);
+                let proposal = self.proposal(command, pick, None);
                 self.submit(proposal, Caller::Plain(command), None);
             }
         }
     }
 
-    /// Submits a write on the given node or a random one. Returns whether a node is up.
+    fn proposal(
+        &mut self,
+        command: u64,
+        number: u64,
+        session: Option<(SessionId, u64)>,
+    ) -> Result<Proposal, WriteError> {
+        self.clock.on_sent(command, self.now);
+        Proposal::of::<Checked<A>>(&(command, (self.apps.command)(number)), session)
+    }
+
+    fn report(&mut self, facts: &Facts) {
+        let Some((&node, leader)) = facts.leader().and_then(|it| self.nodes.get_key_value(&it))
+        else {
+            return;
+        };
+        let nodes: Vec<_> = self.nodes.iter().map(|(at, it)| (node_id(*at), &it.reports)).collect();
+        match reports::exchange(instant(self.now), &leader.reports, &nodes, !self.is_quiet()) {
+            Ok(true) => self.effects.push(Effect::Input { node, input: ServiceInput::Wake }),
+            Ok(false) => {}
+            Err(what) => self.effects.push(Effect::Violation { checker: "state-machine", what }),
+        }
+        self.report_at = self.now + SECOND;
+    }
+
+    /// Submits a write on the given node or a random one. Returns whether a node took it.
     fn submit(
         &mut self,
         proposal: Result<Proposal, WriteError>,
@@ -156,24 +191,25 @@ impl<A: App> AppClients<A> {
         node: Option<usize>,
     ) -> bool {
         let timeout = if self.is_quiet() { 10 * SECOND } else { self.write_timeout };
-        let node = match node {
-            Some(node) => self.nodes.get_mut(&node),
-            None => {
-                let index = self.random.index(self.nodes.len().max(1));
-                self.nodes.values_mut().nth(index)
-            }
-        };
         let (proposal, deadline) = (proposal.expect("the command is valid"), self.now + timeout);
+        let node = node
+            .or_else(|| self.nodes.keys().copied().nth(self.random.index(self.nodes.len().max(1))));
+        // As on a real node, a command stays out of the log until its version is available.
+        let lowest = |node| self.nodes.get(&self.nodes.get(&node)?.leader?.1)?.level?.lowest;
+        let node = node.filter(|node| proposal.required() <= lowest(*node).unwrap_or(0));
+        let node = node.and_then(|node| self.nodes.get_mut(&node));
         node.map(|node| node.writer.submit(proposal, instant(deadline), caller)).is_some()
     }
 
     fn tick(&mut self, facts: &Facts) {
+        if self.now >= self.report_at {
+            self.report(facts);
+        }
         for index in 0..SESSIONS {
             let Session { id, sequence, command, is_waiting } = self.sessions[index];
             let Some((command, number)) = command.filter(|_| !is_waiting) else { continue };
-            let command = (command, (self.apps.command)(number));
             let proposal = match id {
-                Some(id) => Proposal::command(&command, Some((id, sequence))),
+                Some(id) => self.proposal(command, number, Some((id, sequence))),
                 None => Proposal::open_session(self.max_sessions),
             };
             let node = facts.leader().filter(|_| self.is_quiet());
@@ -237,8 +273,11 @@ impl<A: App> AppClients<A> {
 
     /// Takes in what the nodes have applied, and ends the writes that have finished.
     fn collect(&mut self) {
-        while let Ok(application) = self.applications.1.try_recv() {
-            let result = self.history.on_applied(application);
+        while let Ok((at, applied)) = self.applications.1.try_recv() {
+            if let Err(what) = self.clock.on_call(&at, applied.map(|it| it.command), self.now) {
+                self.effects.push(Effect::Violation { checker: leases::NAME, what });
+            }
+            let result = applied.map_or(Ok(()), |applied| self.history.on_applied(applied));
             self.verify(result);
         }
         let mut finished = Vec::new();
@@ -247,6 +286,9 @@ impl<A: App> AppClients<A> {
                 if let Update::Failed(what) = &update {
                     let (checker, what) = ("state-machine", what.clone());
                     self.effects.push(Effect::Violation { checker, what });
+                }
+                if let Update::Level(level) = update {
+                    node.level = Some(level);
                 }
                 node.writer.on_update(update);
             }
@@ -263,13 +305,13 @@ impl<A: App> AppClients<A> {
         caller: Caller,
         result: Result<Output<A::Reply>, WriteError>,
     ) -> Result<(), String> {
-        use WriteError::{SessionExpired, Stopped, Unavailable, Unknown};
+        use WriteError::{SessionExpired, Stopped, Unavailable, Unknown, VersionTooLow};
         let index = match (caller, &result) {
             (Caller::Session(index), _) => index,
             (Caller::Plain(command), Ok(Output::Reply(reply))) => {
                 return self.history.on_reply(command, digest(reply));
             }
-            (Caller::Plain(command), Err(Stopped | Unavailable)) => {
+            (Caller::Plain(command), Err(Stopped | Unavailable | VersionTooLow { .. })) => {
                 self.effects.push(Effect::Count(Extra::WriteRefused));
                 return self.history.on_refused(command);
             }
@@ -295,7 +337,7 @@ impl<A: App> AppClients<A> {
             Err(Unknown) if self.history.is_applied(command) => {
                 self.effects.push(Effect::Count(Extra::SessionRetried));
             }
-            Err(Unknown | Unavailable | Stopped) => {}
+            Err(Unknown | Unavailable | Stopped | VersionTooLow { .. }) => {}
             other => return Err(unexpected(other)),
         }
         Ok(())
@@ -306,11 +348,15 @@ impl<A: App> Clients<ServiceHost<Machine<Checked<A>>>> for AppClients<A> {
     fn start(&mut self, node: usize) -> ServiceHost<Machine<Checked<A>>> {
         let (id, (sender, updates)) = (self.next_id(), channel());
         let writer = Writer::new(id, CLUSTER, self.max_batch_bytes);
-        self.nodes.insert(node, Node { writer, updates, leader: None, call: None });
         let app = Checked::new((self.apps.app)(), Some(self.applications.0.clone()));
         let report = move |update| drop(sender.send(update));
         let mut machine =
             Machine::open(app, CLUSTER, id, |_| true, report).expect("the state is new");
+        let (reports, state) = (machine.reports(), machine.state());
+        self.nodes.insert(
+            node,
+            Node { writer, updates, reports, state, level: None, leader: None, call: None },
+        );
         if self.is_new_cluster {
             machine.bootstrap(&[Level::of_new_cluster()]);
         }
@@ -335,7 +381,13 @@ impl<A: App> Clients<ServiceHost<Machine<Checked<A>>>> for AppClients<A> {
         std::mem::take(&mut self.effects)
     }
 
-    fn unsettled(&self, _: &[usize]) -> Option<String> {
+    fn unsettled(&self, running: &[usize]) -> Option<String> {
+        let has_deadline = |node: &Node<A>| node.state.read(App::next_deadline).flatten().is_some();
+        if self.apps.awaits_deadlines
+            && running.iter().filter_map(|it| self.nodes.get(it)).any(has_deadline)
+        {
+            return Some("a lease has not expired".to_owned());
+        }
         let is_writing = self.nodes.values().any(|node| node.writer.deadline().is_some());
         let is_busy = is_writing || self.sessions.iter().any(|session| session.command.is_some());
         is_busy.then(|| "a client still waits for a reply".to_owned())

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 use clap::Parser;
-use quorate_sim::app::{self, Apps, Chain};
+use quorate_sim::app::{self, Apps, Chain, leases};
 #[cfg(feature = "controller")]
 use quorate_sim::controller::{self, Controllers};
 use quorate_sim::scenarios::{self, Scenario};
@@ -74,7 +74,8 @@ fn main() -> ExitCode {
 
 fn run(options: &Options) -> Result<Result<String, String>> {
     let (all, names) = (scenarios::ALL.to_vec(), checkers::names());
-    let (all, names) = ([&all[..], &[app::SCENARIO]].concat(), [&names, app::CHECKERS].concat());
+    let (all, names) =
+        ([&all[..], &[app::SCENARIO, leases::SCENARIO]].concat(), [&names, app::CHECKERS].concat());
     #[cfg(feature = "controller")]
     let (all, names) = (
         [&all[..], &[controller::SCENARIO, controller::FENCING, controller::MOVES]].concat(),
@@ -93,6 +94,9 @@ fn run(options: &Options) -> Result<Result<String, String>> {
     let known = [names.as_slice(), checkers::OTHER_VOICES].concat();
     if let Some(name) = options.without.iter().find(|name| !known.contains(&name.as_str())) {
         bail!("no checker is named {name}; there are {}", known.join(", "));
+    }
+    if options.scenario == leases::SCENARIO.name {
+        return simulate(options, &leases::SCENARIO, &leases::workload());
     }
     if options.scenario == app::SCENARIO.name {
         return simulate(options, &app::SCENARIO, &Apps::new(Chain::default, |number| number));

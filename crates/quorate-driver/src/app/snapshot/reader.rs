@@ -6,6 +6,7 @@ use std::{fmt, io};
 use bytes::{Buf as _, Bytes};
 
 use crate::app::codec::{Mode, with_mode};
+use crate::app::header::Header;
 use crate::app::level::Level;
 use crate::app::record::{self, PREFIX_LEN};
 use crate::app::sessions::Sessions;
@@ -26,16 +27,21 @@ impl<'a> SnapshotReader<'a> {
         SnapshotReader { next: records.next(), records, is_inside_item: false, mode: Mode::Exact }
     }
 
-    /// Replaces the sessions, and returns the level and a reader of the remaining records.
+    /// Replaces the sessions and the header, and returns the level and a reader of the items.
     pub(in crate::app) fn open(
         records: &'a mut dyn Iterator<Item = Bytes>,
         sessions: &mut Sessions,
+        header: &mut Header,
     ) -> Result<(Level, SnapshotReader<'a>)> {
         let (mut level, mut reader) = (Level::FIRST, SnapshotReader::new(records));
         sessions.clear();
+        *header = Header::default();
         loop {
             match reader.peek()? {
-                (record::LEVEL, fields) => level = Level::decode(fields)?,
+                (kind @ (record::LEVEL | record::LEVEL_3), fields) => {
+                    level = Level::decode(kind, fields)?
+                }
+                (record::HEADER, fields) => *header = Header::decode(fields)?,
                 (record::SESSION, fields) => sessions.restore(fields)?,
                 _ => return Ok((level, SnapshotReader { mode: level.snapshot_mode(), ..reader })),
             }

@@ -15,14 +15,15 @@ fn upgraded() -> Fixture {
 
 impl Fixture {
     fn set_level(&mut self, lowest: Option<u32>) {
-        assert!(matches!(self.apply_record(Level::latest(lowest).record()), Update::Level(_)));
+        assert!(matches!(self.apply_record(Level::new(2, lowest).record()), Update::Level(_)));
         assert!(matches!(self.updates.try_recv(), Ok(Update::Applied(_, it)) if it.is_empty()));
     }
 }
 
 /// Returns the records of a snapshot, or the reason why it fails.
 fn records(snapshot: Snapshot, level: Level) -> Result<Vec<Bytes>, String> {
-    let records: Vec<_> = snapshot.into_records(level, &Sessions::default()).collect();
+    let records: Vec<_> =
+        snapshot.into_records(level, &Default::default(), &Sessions::default()).collect();
     assert!(
         records.iter().all(|it| it.len() <= quorate_storage::SnapshotContent::MAX_RECORD_BYTES)
     );
@@ -34,7 +35,8 @@ fn records(snapshot: Snapshot, level: Level) -> Result<Vec<Bytes>, String> {
 
 fn load(records: &[Bytes], load: impl FnOnce(&mut SnapshotReader<'_>) -> Result<()>) -> Result<()> {
     let mut records = records.iter().cloned();
-    let (_, mut reader) = SnapshotReader::open(&mut records, &mut Sessions::default())?;
+    let (_, mut reader) =
+        SnapshotReader::open(&mut records, &mut Sessions::default(), &mut Default::default())?;
     load(&mut reader)?;
     reader.finish()
 }
@@ -76,7 +78,7 @@ fn version_2_of_the_stored_format_does_not_change() {
     assert_eq!(hex(&command), "51020a00000000000000ab0000000000000002000000070100000007");
     let snapshot: Vec<_> = upgraded().host.snapshot().unwrap().map(|it| hex(&it)).collect();
     assert_eq!(snapshot, ["51020800000004000000000100000000", "51010500000000", "510106"]);
-    let parts = records(Snapshot::new([pattern(LARGE)]), Level::latest(None)).unwrap();
+    let parts = records(Snapshot::new([pattern(LARGE)]), Level::new(2, None)).unwrap();
     assert_eq!([&parts[1], &parts[8]].map(|it| hex(&it[..3])), ["51020b", "510105"]);
 }
 
@@ -90,7 +92,7 @@ fn replicas_refuse_a_command_above_the_lowest_version_and_the_leader_keeps_it_ou
     leader.lead(Epoch(1));
     assert_eq!(leader.call(&writer([command()]).next_request(Epoch(1)).unwrap()).1, 0);
     for record in [Level::of_new_cluster(), record::begin(record::CHECK).into()] {
-        assert!(record::validate::<u32>(&record, Level::latest(None), 1).is_err());
+        assert!(record::validate::<u32>(&record, Level::new(2, None), 1).is_err());
     }
 }
 
@@ -147,7 +149,7 @@ fn items_and_streams_of_any_size_are_read_either_way() {
                 out.stream(|stream| Ok(stream.write_all(source.get_ref())?))?;
                 out.item(&7_u32)
             }));
-        let records = records(snapshot, Level::latest(None)).unwrap();
+        let records = records(snapshot, Level::new(2, None)).unwrap();
         let read = |from: &mut SnapshotReader<'_>| {
             let mut streamed = Vec::new();
             assert!(from.read::<Vec<u8>>()? == bytes);
@@ -204,7 +206,7 @@ fn a_snapshot_that_could_not_be_loaded_is_discarded() {
         (Snapshot::new([1_u32]).verify(|_| Ok(())), "did not read all"),
     ];
     for (snapshot, reason) in cases {
-        let error = records(snapshot, Level::latest(None)).unwrap_err();
+        let error = records(snapshot, Level::new(2, None)).unwrap_err();
         assert!(error.contains(reason), "{error}");
     }
     let sound = many().verify(|from| from.records::<u32>().try_for_each(|it| it.map(drop)));
@@ -217,7 +219,12 @@ fn dropping_a_snapshot_ends_its_writer() {
     let held = view.clone();
     let endless =
         Snapshot::write(move |out| std::iter::repeat(*held).try_for_each(|it| out.item(&it)));
-    assert!(endless.into_records(Level::FIRST, &Sessions::default()).nth(5).is_some());
+    assert!(
+        endless
+            .into_records(Level::FIRST, &Default::default(), &Sessions::default())
+            .nth(5)
+            .is_some()
+    );
     assert_eq!(std::sync::Arc::strong_count(&view), 1);
 }
 
@@ -265,12 +272,12 @@ fn json_is_strict_only_for_what_format_2_has_written() {
     assert!(Ratio::decode(br#"{"value":1,"removed":2}"#).is_ok());
     let as_before = serde_json::from_str::<Ratio>(json).unwrap().value;
     assert_eq!(replay(Level::FIRST, json), Some(as_before));
-    assert_eq!(replay(Level::latest(None), json), Some(exact));
+    assert_eq!(replay(Level::new(2, None), json), Some(exact));
     let with_fee = r#"{"value":1.0,"fee":5}"#;
     assert_eq!(replay(Level::FIRST, with_fee), Some(1.0));
-    assert_eq!(replay(Level::latest(None), with_fee), None);
+    assert_eq!(replay(Level::new(2, None), with_fee), None);
 
-    for level in [Level::FIRST, Level::latest(None)] {
+    for level in [Level::FIRST, Level::new(2, None)] {
         assert!(records(Last(f64::NAN).snapshot().unwrap(), level).is_err());
         let (stored, mut last) = (records(Last(exact).snapshot().unwrap(), level), Last(0.0));
         load(&stored.unwrap(), |from| last.load(from)).unwrap();

@@ -1,0 +1,64 @@
+//! What a node does with a [`Machine`] before it runs, and how a cluster's log begins.
+
+use bytes::Bytes;
+use quorate_core::{Offset, OffsetAndEpoch};
+
+use super::{Machine, Update};
+use crate::app::origin::Origin;
+use crate::app::{App, Level, Scratch, StateError, record};
+use crate::lane::FAILURE_PREFIX;
+
+#[doc(hidden)]
+impl<A: App> Machine<A> {
+    /// Sets how snapshots are checked, and repeats the check of a state on disk that has loaded one.
+    pub fn check_snapshots(
+        &mut self,
+        scratch: Option<Scratch<A>>,
+        ignores_digest: bool,
+    ) -> Result<(), StateError> {
+        (self.state.scratch, self.state.ignores_digest) = (scratch, ignores_digest);
+        let checked = self.state.shared.read(|app| self.state.check_digest(app));
+        checked.unwrap_or(Ok(())).map_err(StateError::Open)
+    }
+
+    /// Reads the state on disk of one of a cluster's first voters, unless it has applied the log's
+    /// first record. Returns whether it may have data of its own.
+    pub fn examine_initial_state(&mut self) -> bool {
+        if self.state.resumed.is_some() && self.state.level == Level::FIRST {
+            self.state.own_origin = self.state.shared.read(Origin::of).flatten();
+        }
+        self.state.own_origin.is_some_and(|own| own.items > 0)
+    }
+
+    /// The records of a snapshot with which a cluster can begin, or the reason why it fails.
+    pub fn first_snapshot(&mut self) -> impl Iterator<Item = Result<Bytes, String>> + use<A> {
+        if self.state.position.offset == Offset::ZERO {
+            self.state.level = self.reports.first_level();
+        }
+        let mut records = self.records().into_iter().flatten();
+        std::iter::from_fn(move || match records.next()? {
+            record if record.is_empty() => {
+                let reason = records.next().unwrap_or_default();
+                let reason = reason.strip_prefix(FAILURE_PREFIX).unwrap_or_default();
+                Some(Err(String::from_utf8_lossy(reason).into_owned()))
+            }
+            record => Some(Ok(record)),
+        })
+    }
+
+    /// Stores that the state equals the [`Machine::first_snapshot`], so that it never loads that.
+    pub fn resume_after(&mut self, id: OffsetAndEpoch) -> Result<(), StateError> {
+        self.state.skip(id).map_err(StateError::Open)?;
+        self.state.resumed = self.state.resumed.map(|_| id);
+        self.run(|_| Ok(Update::Loaded(id)));
+        Ok(())
+    }
+
+    /// The records with which the first leader begins the log.
+    pub(super) fn first_records(&self) -> Vec<Bytes> {
+        let level = self.reports.first_level();
+        let origin = self.state.own_origin.filter(|_| level.format > 2);
+        let origin = origin.map(|origin| record::with_value(record::ORIGIN, &origin));
+        [level.record()].into_iter().chain(origin).collect()
+    }
+}

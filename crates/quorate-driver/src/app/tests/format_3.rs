@@ -1,0 +1,71 @@
+//! The replicated clock, and the records of format 3.
+
+use super::*;
+use crate::app::clock::{Clock, Stamper};
+use crate::app::header::Header;
+use crate::app::origin::Origin;
+
+fn ms(ms: u64) -> Instant {
+    Instant::from_start(Duration::from_millis(ms))
+}
+
+#[test]
+fn version_3_of_the_stored_format_does_not_change() {
+    assert_eq!(hex(&Level::new(3, None).record()), "51030d000000040000000000");
+    assert_eq!(hex(&stamp(ms(1))), "51030e00000000000f4240");
+    let mut header =
+        Header { origin: Origin::of(&Sizes(0)), digest: Some((6, 7)), ..Header::default() };
+    [2, 5].into_iter().for_each(|reading| header.clock.on_stamp(Epoch(9), reading));
+    let clock =
+        "00000025 00000010 00000000000000000000000000000003 01 00000004 00000009 0000000000000005";
+    let origin = "00000016 01 00000004 00000000 00000008 0000000000000001 00";
+    let expected = format!("510310 {clock} {origin} 01 00000004 00000006 0000000000000007");
+    assert_eq!(hex(&record::with_value(record::HEADER, &header)), expected.replace(' ', ""));
+}
+
+#[test]
+fn only_a_leader_writes_a_stamp() {
+    assert!(record::validate::<u32>(&stamp(ms(1)), Level::new(3, None), 0).is_err());
+}
+
+#[test]
+fn only_the_readings_of_one_epoch_are_compared() {
+    let mut clock = Clock::default();
+    for (epoch, reading, time) in [
+        (1, 500, 0),
+        (1, 510, 10),
+        (1, 505, 10),
+        (1, 511, 11),
+        (2, 9000, 11),
+        (3, 4, 11),
+        (3, 6, 13),
+    ] {
+        clock.on_stamp(Epoch(epoch), reading);
+        assert_eq!(clock.time, Duration::from_nanos(time));
+    }
+}
+
+#[test]
+fn a_leader_has_one_tick_in_flight_and_uses_no_reading_from_before_it_began() {
+    let (mut stamper, mut clock) = (Stamper::new(Epoch(1)), Clock::default());
+    assert_eq!(stamper.stamp(ms(100)), None);
+    stamper.began = Some(ms(100));
+    assert_eq!(stamper.stamp(ms(100)), None);
+    assert_eq!(stamper.next_tick(&clock, Duration::MAX), Some(ms(101)));
+    assert!(stamper.stamp(ms(101)).is_some());
+    assert_eq!(stamper.next_tick(&clock, Duration::ZERO), None);
+    clock.on_stamp(Epoch(1), 101_000_000);
+    for (deadline, tick) in [(0, 111), (11, 112), (999, 1100), (u64::MAX, 1101)] {
+        assert_eq!(stamper.next_tick(&clock, Duration::from_millis(deadline)), Some(ms(tick)));
+    }
+}
+
+#[test]
+fn an_application_without_a_deadline_gets_no_stamps() {
+    let mut leader = Fixture::new();
+    leader.apply_record(Level::new(3, Some(0)).record());
+    leader.lead(Epoch(1));
+    let request = writer([Proposal::command(&0_u32, None)]).next_request(Epoch(1)).unwrap();
+    assert_eq!((leader.call(&request).1, leader.host.deadline()), (1, None));
+    assert!(!leader.host.service().reports().is_stamping(Epoch(1)));
+}
