@@ -1,54 +1,12 @@
 //! Lists and reads the files of a log, which may be damaged or changing. Nothing is locked.
 
-use std::cmp::Reverse;
 use std::io::{self, BufReader, Read};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use quorate_core::OffsetAndEpoch;
-use quorate_storage::{
-    BatchFile, File, FileSystem, LOG_DIR, LogBatch, OpenHow, StorageError, Unsound, checkpoint,
-};
+pub(crate) use quorate_storage::log_dir::{LogDir, Unreadable};
+use quorate_storage::{File, FileSystem, LogBatch, OpenHow};
 
-use crate::ErrorKind::Io;
-use crate::{OnProgress, Progress, Result};
-
-/// The files of the metadata log, or of a broker's replica.
-pub(crate) struct LogDir {
-    pub(crate) path: PathBuf,
-    /// The latest comes first.
-    pub(crate) snapshots: Vec<(OffsetAndEpoch, PathBuf)>,
-    /// With their base offsets, in ascending order.
-    pub(crate) segments: Vec<(i64, PathBuf)>,
-}
-
-impl LogDir {
-    /// Lists the metadata log in `dir`, which is a data directory or the log directory itself.
-    pub(crate) fn metadata(fs: &impl FileSystem, dir: &Path) -> Result<LogDir> {
-        let path = Some(dir.join(LOG_DIR)).filter(|it| fs.stat(it).is_ok());
-        let path = path.as_deref().unwrap_or(dir);
-        LogDir::list(fs, path)
-            .map_err(|it| Io.error(format!("cannot list {}: {it}", path.display())))
-    }
-
-    pub(crate) fn list(fs: &impl FileSystem, path: &Path) -> io::Result<LogDir> {
-        let (mut snapshots, mut segments) = (Vec::new(), Vec::new());
-        for name in fs.list(path)? {
-            let digits = name.strip_suffix(".log").filter(|digits| digits.len() == 20);
-            segments.extend(digits.and_then(|it| it.parse().ok()).map(|it| (it, path.join(&name))));
-            snapshots.extend(checkpoint::parse_file_name(&name).map(|id| (id, path.join(&name))));
-        }
-        snapshots.sort_unstable_by_key(|(id, _)| Reverse((id.offset, id.epoch)));
-        segments.sort_unstable();
-        Ok(LogDir { path: path.to_owned(), snapshots, segments })
-    }
-}
-
-/// A part of a segment that is not a valid batch.
-pub(crate) struct Unreadable {
-    pub(crate) error: StorageError,
-    /// The file ends inside a batch, as after an interrupted append.
-    pub(crate) is_torn: bool,
-}
+use crate::{OnProgress, Progress};
 
 /// Reads a segment. It continues after a batch with a wrong checksum, and ends at any other error.
 pub(crate) fn batches<F: FileSystem>(
@@ -56,25 +14,8 @@ pub(crate) fn batches<F: FileSystem>(
     path: &Path,
     progress: OnProgress<'_>,
 ) -> impl Iterator<Item = Result<LogBatch, Unreadable>> {
-    let mut next = Some(BatchFile::open(fs, path, 0));
-    std::iter::from_fn(move || {
-        let mut file = match next.take()? {
-            Ok(file) => file,
-            Err(error) => return Some(Err(Unreadable { error, is_torn: false })),
-        };
-        let item = match file.next_batch().transpose()? {
-            Ok(batch) => Ok(batch),
-            Err(error) => match file.step_over() {
-                Ok(Unsound::Batch(_)) => Err(Unreadable { error, is_torn: false }),
-                rest => {
-                    let is_torn = matches!(rest, Ok(Unsound::CutShort));
-                    return Some(Err(Unreadable { error, is_torn }));
-                }
-            },
-        };
-        progress(Progress::File { path, bytes: file.position() });
-        next = Some(Ok(file));
-        Some(item)
+    quorate_storage::log_dir::batches(fs, path, move |path, bytes| {
+        progress(Progress::File { path, bytes })
     })
 }
 

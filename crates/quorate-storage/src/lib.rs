@@ -73,6 +73,8 @@ pub mod format;
 pub mod fs;
 mod last_run;
 mod log;
+#[doc(hidden)]
+pub mod log_dir;
 mod log_files;
 #[cfg(any(test, feature = "testing"))]
 pub mod mem_fs;
@@ -98,6 +100,8 @@ mod segment;
 mod small_file;
 mod snapshot;
 mod store;
+#[doc(hidden)]
+pub mod survivor;
 mod synced;
 mod tail;
 mod thread;

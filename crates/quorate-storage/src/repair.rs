@@ -194,9 +194,15 @@ pub fn last_voters<F: FileSystem>(
     fs: &F,
     dir: &Path,
 ) -> Result<Option<VotersRecord>, StorageError> {
-    let log_dir = dir.join(LOG_DIR);
+    last_voters_in(fs, &dir.join(LOG_DIR))
+}
+
+pub(crate) fn last_voters_in<F: FileSystem>(
+    fs: &F,
+    log_dir: &Path,
+) -> Result<Option<VotersRecord>, StorageError> {
     let mut newest: Option<(OffsetAndEpoch, VotersRecord)> = None;
-    for name in names(fs, &log_dir)? {
+    for name in names(fs, log_dir)? {
         if ![".log", ".checkpoint", quarantine::SUFFIX].iter().any(|end| name.ends_with(end)) {
             continue;
         }

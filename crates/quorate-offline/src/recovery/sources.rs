@@ -130,7 +130,7 @@ fn assess(sources: &[Source], states: Vec<State>, replay: Replay) -> Result<(Bas
     let mut ends: Vec<_> = witnesses.values().map(|source| source.end).collect();
     ends.sort_unstable_by_key(|end| Reverse(*end));
     let on_majority = ends.get(voters / 2).filter(|at| at.epoch == end.epoch).map(|at| at.offset);
-    let snapshots = sources.iter().map(|source| source.snapshot.offset);
+    let snapshots = sources.iter().map(|source| source.log.snapshot.offset.0);
     let committed_offset = snapshots.chain(on_majority).max().unwrap_or(0);
 
     let compared = sources.iter().zip(states).map(|(source, state)| Compared {
@@ -166,12 +166,7 @@ fn check_same_history(better: &Source, source: &Source) -> Result<()> {
             .error(format!("{first} belongs to cluster {ours}, but {second} to cluster {theirs}"))
             .next("leave out the directory of the other cluster"));
     }
-    // A snapshot holds only committed records, which every later log must have.
-    let committed = source.snapshot;
-    let drops_committed = committed.offset > better.end.offset
-        || better.epoch_below(committed.offset).is_some_and(|epoch| epoch != committed.epoch);
-    let conflict = better.first_conflict(source);
-    match conflict.or(drops_committed.then_some(committed.offset)) {
+    match better.log.conflict(&source.log) {
         None => Ok(()),
         Some(offset) => Err(Mismatch
             .error(format!(
@@ -184,7 +179,7 @@ fn check_same_history(better: &Source, source: &Source) -> Result<()> {
 
 fn relation(best: &Source, source: &Source) -> State {
     let is_replaced = source.end.offset > best.end.offset
-        || best.epoch_below(source.end.offset).is_some_and(|epoch| epoch != source.end.epoch);
+        || best.log.epoch_below(source.log.end.offset).is_some_and(|it| it.0 != source.end.epoch);
     match source.end == best.end {
         true => State::Equal,
         false if is_replaced => State::Diverged,
