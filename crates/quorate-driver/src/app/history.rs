@@ -4,12 +4,15 @@
 //! loads the snapshot, with the original offsets, so that replies and session ids stay the same.
 //! The records of the earlier snapshot are opaque, and can be such a history themselves.
 
+mod truncation;
+
 use std::iter::Peekable;
 
 use bytes::Bytes;
 use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 use quorate_wire::batch::Batch;
 
+pub use self::truncation::{Truncation, TruncationError};
 use super::codec::take;
 use super::state::State;
 use super::{App, StateError};
@@ -116,15 +119,25 @@ fn next_batch(
     let mut bytes = Vec::new();
     loop {
         let record = records.next().ok_or("the snapshot ends early")?;
-        let kind = match kind(&record) {
-            Some(END) if bytes.is_empty() => return Ok(None),
-            Some(kind @ (PART | LAST_PART)) if bytes.len() < MAX_BATCH_BYTES => kind,
-            _ => return Err("its log has an unexpected record".to_owned()),
-        };
-        bytes.extend_from_slice(&record[PREFIX_LEN..]);
-        if kind == LAST_PART {
-            let parsed = Batch::parse(&bytes.into()).map_err(|error| error.to_string())?;
-            return Ok(Some(parsed.0));
+        if kind(&record) == Some(END) && bytes.is_empty() {
+            return Ok(None);
+        }
+        if let Some(batch) = add_part(&mut bytes, &record)? {
+            return Ok(Some(batch));
         }
     }
+}
+
+/// Collects the parts of a batch in `bytes`, and returns the batch after its last part.
+fn add_part(bytes: &mut Vec<u8>, record: &[u8]) -> Result<Option<Batch>, String> {
+    let kind = match kind(record) {
+        Some(kind @ (PART | LAST_PART)) if bytes.len() < MAX_BATCH_BYTES => kind,
+        _ => return Err("its log has an unexpected record".to_owned()),
+    };
+    bytes.extend_from_slice(&record[PREFIX_LEN..]);
+    (kind == LAST_PART).then(|| parse(&Bytes::from(std::mem::take(bytes)))).transpose()
+}
+
+fn parse(bytes: &Bytes) -> Result<Batch, String> {
+    Batch::parse(bytes).map(|(batch, _)| batch).map_err(|error| error.to_string())
 }

@@ -171,16 +171,15 @@ impl Backup {
         let mut out = Writer::new(out, &header.to_string()).map_err(failed)?;
         let (mut at, end) = (base, OffsetAndEpoch::new(self.end, self.epoch));
         let gap = |at| BackupError::Damaged(format!("the log does not lead from {at} to {end}"));
-        let records = parts.map(|part| match part? {
-            Part::Snapshot(batch) => values(&batch),
-            Part::Log(batch) if batch.base_offset() == at.offset.0 => {
-                at = end_of(&batch);
-                values(&batch).map(|_| history::log_batch(&batch))
+        let parts = parts.map(|part| {
+            match &part {
+                Ok(Part::Log(batch)) if batch.base_offset() == at.offset.0 => at = end_of(batch),
+                Ok(Part::Log(_)) => return Err(gap(at)),
+                _ => {}
             }
-            Part::Log(_) => Err(gap(at)),
+            part
         });
-        let [first, last] = [history::begin(base), history::end()].map(|it| Ok(vec![it]));
-        let records = iter::once(first).chain(records).chain([last]);
+        let records = history_records(base, parts);
         write_snapshot(end, Vec::new(), records, |batch| out.put(batch).map_err(failed))?;
         if at != end {
             return Err(gap(at));
@@ -216,6 +215,19 @@ impl Backup {
         records(&reader).try_for_each(|records| records.map(drop))?;
         Ok((backup, reader))
     }
+}
+
+/// The data records that a backup of these parts has, batch by batch.
+pub(super) fn history_records(
+    base: OffsetAndEpoch,
+    parts: impl Iterator<Item = Result<Part>>,
+) -> impl Iterator<Item = Result<Vec<Bytes>>> {
+    let records = parts.map(|part| match part? {
+        Part::Snapshot(batch) => values(&batch),
+        Part::Log(batch) => values(&batch).map(|_| history::log_batch(&batch)),
+    });
+    let [first, last] = [history::begin(base), history::end()].map(|it| Ok(vec![it]));
+    iter::once(first).chain(records).chain([last])
 }
 
 /// The data records of a backup, batch by batch.

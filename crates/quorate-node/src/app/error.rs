@@ -119,10 +119,11 @@ pub enum BackupError {
         /// The evidence.
         reason: String,
     },
-    /// This backup was restored into the directory before. Nothing was changed.
+    /// This backup was restored into the directory before, or the directory was recovered up to
+    /// this offset. Nothing was changed.
     #[error(
-        "{} already has this backup, and may have later commands; start the node, or move the \
-         directory away to go back again",
+        "{} already has this backup or recovery, and may have later commands; start the node, or \
+         move the directory away to go back again",
         .0.display()
     )]
     AlreadyRestored(PathBuf),

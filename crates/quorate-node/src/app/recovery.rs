@@ -1,6 +1,7 @@
 //! Starts a cluster again from a backup, or from the directories that are left. ADR 21 has the
 //! reasons.
 
+use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -10,6 +11,7 @@ use quorate_core::message::{ControlRecord, KRaftVersion};
 use quorate_core::retired::{RECOVERY_EPOCH_MARGIN, RECOVERY_OFFSET_MARGIN};
 use quorate_core::voters::VoterSet;
 use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch};
+use quorate_driver::app::history::{Truncation, TruncationError};
 use quorate_network::Connector;
 use quorate_rpc::records::control_out;
 use quorate_storage::backup::Reader;
@@ -19,7 +21,7 @@ use quorate_storage::{
     FileSystem as _, LOG_DIR, RealFs, Snapshots, checkpoint, format, quorum_state, read_log,
 };
 
-use super::backup::{records, unblock, values, write_snapshot};
+use super::backup::{history_records, records, unblock, values, write_snapshot};
 use super::error::parse_address;
 use super::format::{check_identity, voter};
 use super::survivor::Survivor;
@@ -28,7 +30,8 @@ use crate::clock::wall_ms;
 
 type Result<T> = std::result::Result<T, BackupError>;
 
-/// The copy of the best log, from which an interrupted recovery continues.
+/// The copy of the best log, from which an interrupted recovery continues. It is not truncated, so
+/// the next attempt can have another end offset.
 const STAGED_FILE: &str = "quorate-recovery.backup";
 /// The length of the part of a tag that identifies the backup.
 const TAG_PREFIX_LEN: usize = 16;
@@ -50,6 +53,7 @@ pub struct Recovery {
     sources: Vec<PathBuf>,
     peers: Vec<String>,
     connector: Connector,
+    end: Option<Offset>,
     is_dry_run: bool,
 }
 
@@ -63,6 +67,10 @@ pub struct Recovered {
     pub source: PathBuf,
     /// The new cluster has the commands below this offset. Any later ones are lost.
     pub end: Offset,
+    /// The offset at which the source ends. It exceeds `end` only with [`Recovery::end_offset`].
+    pub source_end: Offset,
+    /// The number of commands from `end` to `source_end`, including retries and refused ones.
+    pub dropped_commands: u64,
     /// The offset at which its log continues, far above all earlier offsets and session ids.
     pub start: Offset,
     /// The place to which the node's old log was moved. Delete it once you no longer need it.
@@ -83,6 +91,7 @@ impl Recovery {
             sources: Vec::new(),
             peers: Vec::new(),
             connector: Connector::default(),
+            end: None,
             is_dry_run: false,
         }
     }
@@ -109,6 +118,16 @@ impl Recovery {
     /// Sets how to connect to those addresses. The default is plaintext.
     pub fn connector(self, connector: Connector) -> Recovery {
         Recovery { connector, ..self }
+    }
+
+    /// Drops the command at `end` and **all later ones**, to get past a command that stops the
+    /// nodes ("cannot apply offset N") or was a mistake. The source keeps them, and [`Recovered`]
+    /// counts them.
+    ///
+    /// If the source does not reach `end`, or has it only inside a snapshot, the recovery fails
+    /// with [`BackupError::Invalid`] and changes nothing.
+    pub fn end_offset(self, end: Offset) -> Recovery {
+        Recovery { end: Some(end), ..self }
     }
 
     /// If set, everything is read and checked, and nothing is changed.
@@ -151,14 +170,11 @@ impl Recovery {
     fn restore_blocking(&self, file: &Path) -> Result<Recovered> {
         let (backup, reader) = Backup::open(file)?;
         let mut result = self.check(&backup, file)?;
-        let is_restored = reseed::marker(&RealFs, &self.dir)?
-            .is_some_and(|marker| marker.tag.starts_with(&backup.sha256[..TAG_PREFIX_LEN]));
-        if is_restored && self.has_identity()? {
-            return Err(BackupError::AlreadyRestored(self.dir.clone()));
-        }
-        if let Some(own) = Survivor::read(&self.dir).ok().filter(|own| own.end.offset > backup.end)
-        {
-            let (dir, end) = (self.dir.display(), own.end.offset);
+        self.check_not_repeated(&backup.sha256[..TAG_PREFIX_LEN])?;
+        self.check_end(records(&reader), &mut result)?;
+        let own_end = Survivor::read(&self.dir).ok().map(|own| own.log.end.offset);
+        if let Some(end) = own_end.filter(|end| *end > backup.end) {
+            let dir = self.dir.display();
             result.warnings.push(format!("{dir} has a later log, which ends at offset {end}"));
         }
         if !self.is_dry_run {
@@ -169,10 +185,18 @@ impl Recovery {
     }
 
     fn recover_blocking(&self) -> Result<Recovered> {
+        if self.end.is_some() {
+            self.check_not_repeated("")?;
+        }
         let staged = self.dir.join(STAGED_FILE);
         let is_interrupted = reseed::check_finished(&RealFs, &self.dir).is_err();
         let mut result = match is_interrupted && staged.exists() {
-            true => self.check(&Backup::verify(&staged)?, &staged)?,
+            true => {
+                let (backup, reader) = Backup::open(&staged)?;
+                let mut result = self.check(&backup, &staged)?;
+                self.check_end(records(&reader), &mut result)?;
+                result
+            }
             false => self.stage(&staged)?,
         };
         if !self.is_dry_run {
@@ -187,24 +211,27 @@ impl Recovery {
     fn stage(&self, staged: &Path) -> Result<Recovered> {
         let own = self.has_identity()?.then_some(&self.dir);
         let all = own.into_iter().chain(&self.sources).map(|dir| Survivor::read(dir));
-        let all = all.collect::<Result<Vec<_>>>()?;
-        // As in an election. The first of equal logs is chosen.
-        let best = all.iter().rev().max_by_key(|it| (it.end.epoch, it.end.offset));
-        let best = best.filter(|best| best.end.offset > Offset::ZERO).ok_or_else(|| {
-            let (dir, next) = (self.dir.display(), "add a source, or restore a backup");
-            BackupError::Invalid(format!("neither {dir} nor any source has records; {next}"))
-        })?;
-        if let Some(other) = all.iter().find(|other| other.cluster != best.cluster) {
-            let (first, second) = (best.dir.display(), other.dir.display());
-            return Err(BackupError::Invalid(format!(
-                "{first} belongs to cluster {:?}, but {second} to {:?}; check both paths",
-                best.cluster, other.cluster
-            )));
+        let mut all = all.collect::<Result<Vec<_>>>()?;
+        // As in an election.
+        all.sort_by_key(|it| Reverse(it.log.end));
+        for (index, older) in all.iter().enumerate() {
+            all[..index].iter().try_for_each(|newer| newer.check_same_history(older))?;
         }
+        // Of equal logs, the first one that reaches back to the end offset is chosen.
+        let end = self.end.unwrap_or(Offset(i64::MAX));
+        let equal = all.iter().filter(|it| it.log.end == all[0].log.end);
+        let equal = equal.map(|it| (it, it.log.base_for(&RealFs, end)));
+        let best = equal.min_by_key(|(_, base)| base.offset.max(end));
+        let (best, base) =
+            best.filter(|(it, _)| it.log.end.offset > Offset::ZERO).ok_or_else(|| {
+                let (dir, next) = (self.dir.display(), "add a source, or restore a backup");
+                BackupError::Invalid(format!("neither {dir} nor any source has records; {next}"))
+            })?;
         let backup = best.describe()?;
         let mut result = self.check(&backup, &best.dir)?;
-        result.warnings.extend(all.iter().filter_map(|it| it.damage.clone()));
-        let (base, parts) = best.parts()?;
+        result.warnings.extend(all.iter().flat_map(Survivor::warnings));
+        self.check_end(history_records(base, best.parts(base)?), &mut result)?;
+        let parts = best.parts(base)?;
         if self.is_dry_run {
             backup.write(io::sink(), staged, base, parts)?;
         } else {
@@ -240,7 +267,47 @@ impl Recovery {
         }
         let start = self.start(backup)?.offset;
         let (source, end) = (source.to_owned(), backup.end);
-        Ok(Recovered { cluster, source, end, start, old_log: None, warnings: Vec::new() })
+        Ok(Recovered {
+            cluster,
+            source,
+            end,
+            source_end: end,
+            dropped_commands: 0,
+            start,
+            old_log: None,
+            warnings: Vec::new(),
+        })
+    }
+
+    /// Checks that a history can end at the end offset, if there is one, and reports what is dropped.
+    fn check_end(
+        &self,
+        history: impl Iterator<Item = Result<Vec<Bytes>>>,
+        result: &mut Recovered,
+    ) -> Result<()> {
+        let Some(end) = self.end else { return Ok(()) };
+        let mut truncation = Truncation::new(end);
+        result.end = end;
+        for records in history {
+            truncation.rewrite(records?).map_err(|error| cannot_end(result, error))?;
+        }
+        result.dropped_commands = truncation.dropped();
+        Ok(())
+    }
+
+    /// Refuses to go back to the same point again, which would drop all commands since then.
+    fn check_not_repeated(&self, tag_prefix: &str) -> Result<()> {
+        let is_same = reseed::marker(&RealFs, &self.dir)?.is_some_and(|it| {
+            it.tag.starts_with(tag_prefix) && it.tag.ends_with(&self.tag_suffix())
+        });
+        match is_same && self.has_identity()? {
+            true => Err(BackupError::AlreadyRestored(self.dir.clone())),
+            false => Ok(()),
+        }
+    }
+
+    fn tag_suffix(&self) -> String {
+        self.end.map_or_else(String::new, |end| format!("to{}", end.0))
     }
 
     /// The id of the new cluster's first snapshot. It also exceeds the logs in the directory, which
@@ -273,12 +340,19 @@ impl Recovery {
         let seed = Seed::new(meta, start, Bytes::new(), version);
         // Each attempt has its own tag, so it moves aside whatever an interrupted one has left.
         let attempt = id.as_bytes()[..4].iter().map(|byte| format!("{byte:02x}"));
-        let tag = backup.sha256[..TAG_PREFIX_LEN].to_owned() + &attempt.collect::<String>();
+        let tag = backup.sha256[..TAG_PREFIX_LEN].to_owned()
+            + &attempt.collect::<String>()
+            + &self.tag_suffix();
+        let mut truncation = self.end.map(Truncation::new);
+        let kept = records(reader).map(|records| match &mut truncation {
+            Some(truncation) => truncation.rewrite(records?).map_err(|it| cannot_end(result, it)),
+            None => records,
+        });
         format::create_dirs(&RealFs, &self.dir)?;
         reseed::install_with(&RealFs, &self.dir, &tag, &seed, now_ms, |log_dir| -> Result<()> {
             let mut file = Snapshots::new(RealFs, log_dir).create(start)?;
             let control = control.iter().map(control_out).collect();
-            write_snapshot(start, control, records(reader), |batch| Ok(file.append(batch)?))?;
+            write_snapshot(start, control, kept, |batch| Ok(file.append(batch)?))?;
             Ok(file.freeze().map(drop)?)
         })?;
         result.start = start.offset;
@@ -302,6 +376,20 @@ impl Recovery {
     }
 }
 
+fn cannot_end(result: &Recovered, error: TruncationError) -> BackupError {
+    let failed = format!("cannot end {} at offset {}", result.source.display(), result.end);
+    match error {
+        TruncationError::StartsAt(start) => BackupError::Invalid(format!(
+            "{failed}: it has the commands below offset {start} only as a snapshot; use an earlier \
+             backup, or a directory with an earlier snapshot"
+        )),
+        TruncationError::EndsAt(end) => BackupError::Invalid(format!(
+            "{failed}: that log ends at offset {end}; check the offset, or use a source that has it"
+        )),
+        TruncationError::Damaged(reason) => BackupError::Damaged(format!("{failed}: {reason}")),
+    }
+}
+
 /// Adds the margins by which nodes recognize an older log. The offset also grows by a million a
 /// second, so two restores of one backup do not share offsets, although neither knows of the other.
 /// The epoch grows by one a minute, so the nodes of the earlier one lose elections.
@@ -317,7 +405,7 @@ fn advance(highest: OffsetAndEpoch, now_ms: i64) -> Option<OffsetAndEpoch> {
 }
 
 /// Lists a directory that need not exist.
-pub(super) fn names(dir: &Path) -> Result<Vec<String>> {
+fn names(dir: &Path) -> Result<Vec<String>> {
     match RealFs.list(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         names => names.map_err(|source| BackupError::Io { path: dir.to_owned(), source }),

@@ -2,10 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_core::{Offset, OffsetAndEpoch};
-use quorate_storage::{
-    BatchFile, LOG_DIR, RealFs, SnapshotFile, Snapshots, Unsound, meta_properties, repair, reseed,
-};
+use quorate_core::OffsetAndEpoch;
+use quorate_storage::survivor::SurvivingLog;
+use quorate_storage::{RealFs, SnapshotFile, meta_properties, reseed};
 
 use super::backup::{Part, address};
 use super::{Backup, BackupError};
@@ -14,12 +13,8 @@ type Result<T> = std::result::Result<T, BackupError>;
 
 pub(super) struct Survivor {
     pub(super) dir: PathBuf,
-    pub(super) cluster: String,
-    log_start: Offset,
-    /// The end of the records that a start would keep.
-    pub(super) end: OffsetAndEpoch,
-    /// The reason why it lacks records that it had synced.
-    pub(super) damage: Option<String>,
+    pub(super) log: SurvivingLog,
+    cluster: String,
 }
 
 impl Survivor {
@@ -28,81 +23,63 @@ impl Survivor {
             BackupError::Invalid(format!("{} is not the directory of a node", dir.display()))
         })?;
         reseed::check_unlocked(&RealFs, dir)?;
-        let found = repair::inspect(&RealFs, dir)?;
-        Ok(Survivor {
-            dir: dir.to_owned(),
-            cluster: meta.cluster,
-            log_start: found.log_start,
-            end: OffsetAndEpoch::new(found.log_end, found.last_epoch),
-            damage: found.repair.filter(|repair| repair.is_damage()).map(|repair| repair.reason),
-        })
+        let mut log = SurvivingLog::read(&RealFs, dir, &ignore_progress, &mut |_| ())?;
+        // For example, a missing permission must not count as lost records.
+        match log.start_error.take() {
+            Some(error) => Err(error.into()),
+            None => Ok(Survivor { dir: dir.to_owned(), log, cluster: meta.cluster }),
+        }
+    }
+
+    /// Checks that one cluster has written this log and an `older` or equal one.
+    pub(super) fn check_same_history(&self, older: &Survivor) -> Result<()> {
+        let (first, second) = (self.dir.display(), older.dir.display());
+        if self.cluster != older.cluster {
+            return Err(BackupError::Invalid(format!(
+                "{first} belongs to cluster {:?}, but {second} to {:?}; check both paths",
+                self.cluster, older.cluster
+            )));
+        }
+        match self.log.conflict(&older.log) {
+            None => Ok(()),
+            Some(offset) => Err(BackupError::Invalid(format!(
+                "{first} and {second} have different histories at or below offset {offset}: two \
+                 clusters have used this name; leave out the wrong directory, or move it away"
+            ))),
+        }
+    }
+
+    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
+        self.log.damage.iter().map(move |damage| format!("{}: {damage}", self.dir.display()))
     }
 
     /// Describes the backup that [`parts`](Survivor::parts) make.
     pub(super) fn describe(&self) -> Result<Backup> {
-        let voters = repair::last_voters(&RealFs, &self.dir)?.unwrap_or_default().voters;
+        let voters = self.log.voters(&RealFs)?.unwrap_or_default().voters;
         let voters = voters.iter().filter_map(|it| address(it.voter_id, &it.endpoints));
-        Ok(Backup::new(self.cluster.clone(), self.end, voters.collect()))
+        Ok(Backup::new(self.cluster.clone(), self.log.end, voters.collect()))
     }
 
-    /// Returns the id of the latest sound snapshot, and its batches followed by those of the log.
-    pub(super) fn parts(&self) -> Result<(OffsetAndEpoch, impl Iterator<Item = Result<Part>>)> {
-        let snapshot = self.snapshot()?;
-        let base = snapshot.as_ref().map(|file| file.snapshot().id).unwrap_or_default();
-        let snapshot = snapshot.into_iter().flat_map(|file| file.batches());
-        let snapshot = snapshot.map(|batch| Ok(Part::Snapshot(batch?.batch().clone())));
-
-        let (mut segments, mut at) = (self.segments(base.offset)?.into_iter(), base.offset);
-        let (mut file, end) = (None::<BatchFile<RealFs>>, self.end.offset);
-        let mut next = move || -> Result<Option<Part>> {
-            while at < end {
-                let Some(current) = &mut file else {
-                    let Some(path) = segments.next() else { break };
-                    file = Some(BatchFile::open(&RealFs, &path, 0)?);
-                    continue;
-                };
-                match current.next_batch() {
-                    Ok(Some(batch)) if batch.base() == at => {
-                        at = batch.end();
-                        return Ok(Some(Part::Log(batch.batch().clone())));
-                    }
-                    Ok(Some(_)) => {}
-                    Ok(None) => file = None,
-                    // Damage below the snapshot does no harm. Any other leaves a gap.
-                    Err(error) if error.is_damage() => match current.step_over()? {
-                        Unsound::Batch(_) => {}
-                        _ => file = None,
-                    },
-                    Err(error) => return Err(error.into()),
-                }
-            }
-            Ok(None)
+    /// Returns the batches of the snapshot `base`, followed by those of the log.
+    pub(super) fn parts(&self, base: OffsetAndEpoch) -> Result<impl Iterator<Item = Result<Part>>> {
+        let open = |path: &PathBuf| -> Result<SnapshotFile<RealFs>> {
+            let gone = || BackupError::Damaged(format!("{} has disappeared", path.display()));
+            SnapshotFile::open(&RealFs, path)?.ok_or_else(gone)
         };
-        Ok((base, snapshot.chain(std::iter::from_fn(move || next().transpose()))))
-    }
-
-    fn snapshot(&self) -> Result<Option<SnapshotFile<RealFs>>> {
-        let snapshots = Snapshots::new(RealFs, self.dir.join(LOG_DIR));
-        let ids = snapshots.list()?.snapshots.into_iter().rev().map(|snapshot| snapshot.id);
-        for id in ids.filter(|id| (self.log_start..=self.end.offset).contains(&id.offset)) {
-            let Some(file) = snapshots.open(id)? else { continue };
-            match file.check(&mut |_| ()) {
-                Ok(_) => return Ok(Some(file)),
-                Err(error) if error.is_damage() => {}
-                Err(error) => return Err(error.into()),
+        let snapshot = self.log.snapshot_file(base).map(open).transpose()?;
+        let snapshot = snapshot.into_iter().flat_map(|file| file.batches());
+        let snapshot =
+            snapshot.map(|batch| -> Result<Part> { Ok(Part::Snapshot(batch?.batch().clone())) });
+        let mut at = base;
+        let log = self.log.batches(&RealFs, &ignore_progress).filter(move |batch| {
+            let is_next = batch.base() == at.offset && batch.epoch() >= at.epoch;
+            if is_next {
+                at = OffsetAndEpoch::new(batch.end(), batch.epoch());
             }
-        }
-        Ok(None)
-    }
-
-    /// The segments from the one that has `offset`, in order.
-    fn segments(&self, offset: Offset) -> Result<Vec<PathBuf>> {
-        let dir = self.dir.join(LOG_DIR);
-        let base = |name: &str| name.strip_suffix(".log")?.parse().ok().map(Offset);
-        let names = super::recovery::names(&dir)?.into_iter();
-        let mut found: Vec<_> = names.filter_map(|it| Some((base(&it)?, dir.join(it)))).collect();
-        found.sort_unstable();
-        let first = found.partition_point(|(base, _)| *base <= offset).saturating_sub(1);
-        Ok(found.into_iter().skip(first).map(|(_, path)| path).collect())
+            is_next
+        });
+        Ok(snapshot.chain(log.map(|batch| Ok(Part::Log(batch.batch().clone())))))
     }
 }
+
+fn ignore_progress(_: &Path, _: u64) {}

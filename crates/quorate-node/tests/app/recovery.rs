@@ -3,6 +3,7 @@
 use std::fs;
 use std::sync::{Arc, Mutex};
 
+use quorate_core::Offset;
 use quorate_node::app::{
     self, Backup, BackupError, FormatError, Recovery, StartError, Stopped, WriteError,
 };
@@ -169,4 +170,116 @@ async fn a_damaged_backup_changes_nothing_and_an_interrupted_recovery_is_repeate
     fleet.start_with(1, fleet.builder(1, &[1])).await;
     assert_eq!(list(fleet.node(1)).await, ["a"]);
     fleet.stop(&[1]).await;
+}
+
+/// Runs node `id` as the only voter, and returns the offsets of the commands and the final state.
+async fn run_alone(fleet: &mut Fleet, id: i32, commands: &[&str]) -> (Vec<Offset>, Vec<String>) {
+    fleet.start_with(id, fleet.builder(id, &[id])).await;
+    let mut offsets = Vec::new();
+    for command in commands {
+        offsets.push(fleet.node(id).write((*command).to_owned()).await.unwrap().offset);
+    }
+    let state = list(fleet.node(id)).await;
+    fleet.stop(&[id]).await;
+    (offsets, state)
+}
+
+#[tokio::test]
+async fn an_end_offset_gets_past_a_panic_that_an_earlier_recovery_kept() {
+    let mut fleet = Fleet::new();
+    let node = fleet.builder(1, &[1]).start(List::default()).await.unwrap();
+    write(&node, "a").await;
+    node.write("panic".to_owned()).await.unwrap_err();
+    let reason = node.stopped().await.to_string();
+    drop(node);
+    let (_, rest) = reason.split_once("cannot apply offset ").unwrap();
+    let end = Offset(rest.split_once(':').unwrap().0.parse().unwrap());
+
+    let first = fleet.recovery(1).recover().await.unwrap();
+    let before = quorate_testkit::contents(fleet.root.path()).unwrap();
+    let dry = fleet.recovery(1).end_offset(end).dry_run(true).recover().await.unwrap();
+    for wrong in [-1, first.end.0 + 1, i64::MAX] {
+        let error = fleet.recovery(1).end_offset(Offset(wrong)).recover().await.unwrap_err();
+        assert!(matches!(error, BackupError::Invalid(_)), "{error}");
+    }
+    assert!(before == quorate_testkit::contents(fleet.root.path()).unwrap());
+    let second = fleet.recovery(1).end_offset(end).recover().await.unwrap();
+    for it in [dry, second] {
+        assert_eq!((it.end, it.source_end, it.dropped_commands), (end, first.start, 1));
+        assert!(it.start > first.start);
+    }
+    assert_eq!(run_alone(&mut fleet, 1, &["b"]).await.1, ["a", "b"]);
+    let error = fleet.recovery(1).end_offset(end).recover().await.unwrap_err();
+    assert!(matches!(error, BackupError::AlreadyRestored(_)), "{error}");
+}
+
+#[tokio::test]
+async fn an_end_offset_below_a_snapshot_needs_the_log_which_then_keeps_the_dropped_commands() {
+    let mut fleet = Fleet::new();
+    let file = fleet.root.path().join("backup");
+    let end = run_alone(&mut fleet, 1, &["a", "b"]).await.0[1];
+    fleet.start_with(1, fleet.builder(1, &[1])).await;
+    write(fleet.node(1), "c").await;
+    fleet.node(1).snapshot().await.unwrap();
+    fleet.node(1).backup(&file).await.unwrap();
+    fleet.stop(&[1]).await;
+
+    let error = fleet.recovery(1).end_offset(end).restore(&file).await.unwrap_err();
+    assert!(error.to_string().contains("only as a snapshot"), "{error}");
+    let recovered = fleet.recovery(1).end_offset(end).recover().await.unwrap();
+    assert_eq!(recovered.dropped_commands, 2);
+    assert_eq!(run_alone(&mut fleet, 1, &[]).await.1, ["a"]);
+    fleet.recovery(2).source(recovered.old_log.unwrap()).recover().await.unwrap();
+    assert_eq!(run_alone(&mut fleet, 2, &[]).await.1, ["a", "b", "c"]);
+}
+
+#[tokio::test]
+async fn an_interrupted_recovery_is_repeated_with_a_later_end_offset() {
+    let mut fleet = Fleet::new();
+    let (offsets, _) = run_alone(&mut fleet, 1, &["a", "b", "c"]).await;
+    let obstacle = fleet.dir(1).join("quorate-recovery.tmp");
+    fs::create_dir(&obstacle).unwrap();
+    fleet.recovery(1).end_offset(offsets[1]).recover().await.unwrap_err();
+    assert!(!fleet.dir(1).join("meta.properties").exists());
+    fs::remove_dir(obstacle).unwrap();
+    fleet.recovery(1).end_offset(offsets[2]).recover().await.unwrap();
+    assert_eq!(run_alone(&mut fleet, 1, &[]).await.1, ["a", "b"]);
+}
+
+#[tokio::test]
+async fn a_restore_with_an_end_offset_refuses_a_state_that_has_a_dropped_command() {
+    let fleet = Fleet::new();
+    let (dir, file) = (fleet.dir(1), fleet.root.path().join("backup"));
+    app::format(&dir, "disk", 1).standalone(fleet.address(1)).unwrap();
+    let stored = Arc::<Mutex<Stored>>::default();
+    let node = app::Replicated::builder(&dir).timeout(crate::LONG);
+    let node = node.start(crate::disk::Sum::on(&stored)).await.unwrap();
+    node.write(1).await.unwrap();
+    let within = Arc::new(Mutex::new(stored.lock().unwrap().clone()));
+    node.write(10).await.unwrap();
+    let end = node.write(100).await.unwrap().offset;
+    node.backup(&file).await.unwrap();
+    node.shutdown().await.unwrap();
+
+    fleet.recovery(1).restore(&file).await.unwrap();
+    assert_eq!(fleet.recovery(1).end_offset(end).restore(&file).await.unwrap().dropped_commands, 1);
+    for again in [fleet.recovery(1), fleet.recovery(1).end_offset(end)] {
+        let error = again.restore(&file).await.unwrap_err();
+        assert!(matches!(error, BackupError::AlreadyRestored(_)), "{error}");
+    }
+    let stopped = start(&dir, &stored).await.unwrap().stopped().await;
+    assert!(matches!(&stopped, Stopped::App(why) if why.contains("move the state")), "{stopped}");
+    assert_eq!(stored.lock().unwrap().sum, 111);
+    let node = start(&dir, &within).await.unwrap();
+    assert_eq!(node.read(|it| (it.sum, it.applies)).await, Ok((11, 1)));
+    node.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_recovery_refuses_two_histories() {
+    let mut fleet = Fleet::new();
+    run_alone(&mut fleet, 1, &["a"]).await;
+    run_alone(&mut fleet, 2, &["b", "c"]).await;
+    let error = fleet.recovery(1).source(fleet.dir(2)).recover().await.unwrap_err();
+    assert!(error.to_string().contains("different histories"), "{error}");
 }
