@@ -50,6 +50,8 @@ pub struct Backup {
 /// A batch of a snapshot, or of the log that follows it.
 pub(super) enum Part {
     Snapshot(Batch),
+    /// One record of a snapshot.
+    Record(Bytes),
     Log(Batch),
 }
 
@@ -224,6 +226,7 @@ pub(super) fn history_records(
 ) -> impl Iterator<Item = Result<Vec<Bytes>>> {
     let records = parts.map(|part| match part? {
         Part::Snapshot(batch) => values(&batch),
+        Part::Record(record) => Ok(vec![record]),
         Part::Log(batch) => values(&batch).map(|_| history::log_batch(&batch)),
     });
     let [first, last] = [history::begin(base), history::end()].map(|it| Ok(vec![it]));

@@ -1,6 +1,8 @@
 //! Starts a cluster again from a backup, or from the directories that are left. ADR 21 has the
 //! reasons.
 
+mod from_state;
+
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -172,16 +174,17 @@ impl Recovery {
         let mut result = self.check(&backup, file)?;
         self.check_not_repeated(&backup.sha256[..TAG_PREFIX_LEN])?;
         self.check_end(records(&reader), &mut result)?;
-        let own_end = Survivor::read(&self.dir).ok().map(|own| own.log.end.offset);
-        if let Some(end) = own_end.filter(|end| *end > backup.end) {
-            let dir = self.dir.display();
-            result.warnings.push(format!("{dir} has a later log, which ends at offset {end}"));
-        }
+        result.warnings.extend(self.later_log(&backup));
         if !self.is_dry_run {
             self.remove_staged()?;
             self.install(&backup, &reader, &mut result)?;
         }
         Ok(result)
+    }
+
+    fn later_log(&self, backup: &Backup) -> Option<String> {
+        let (dir, end) = (self.dir.display(), Survivor::read(&self.dir).ok()?.log.end.offset);
+        (end > backup.end).then(|| format!("{dir} has a later log, which ends at offset {end}"))
     }
 
     fn recover_blocking(&self) -> Result<Recovered> {
