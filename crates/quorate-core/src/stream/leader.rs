@@ -13,6 +13,8 @@ use crate::rpc::{MAX_RECORD_BYTES, max_wait};
 
 /// A follower that is more batches than this behind fetches without a stream.
 const MAX_BATCHES: usize = 4096;
+/// The number of lingers for which a push waits for a near follower. A busy one needs several.
+const NEAR_LINGERS: u32 = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub(crate) struct Streams {
@@ -159,10 +161,11 @@ impl Replica {
             }
             return false;
         };
-        if end > stream.pushed || stream.high_watermark != self.high_watermark {
-            stream.push_at = stream.push_at.min(cx.now + self.config.high_watermark_linger);
-        }
         let lingers = stream.is_near && request.offset < stream.pushed;
+        if end > stream.pushed || stream.high_watermark != self.high_watermark {
+            let linger = self.config.high_watermark_linger * if lingers { NEAR_LINGERS } else { 1 };
+            stream.push_at = stream.push_at.min(cx.now + linger);
+        }
         if end > stream.pushed && !lingers || stream.push_at <= cx.now {
             if end > stream.pushed {
                 stream.pushed_at = cx.now;
