@@ -96,3 +96,16 @@ fn a_replica_that_joins_below_the_minimum_isr_catches_up_before_it_leads() {
     cluster.pass(1, &ALL);
     assert_eq!(cluster.show(0), "leader 2 isr [1, 2, 3]");
 }
+
+#[test]
+fn a_demoted_replica_is_not_preferred_while_another_member_awaits_its_fencing() {
+    let mut cluster = Cluster::with(33, true, single_steps);
+    let mut partitions = vec![partition(&[1, 4], &[1, 4]); 30];
+    partitions[0] = partition(&[2, 3, 1], &[2, 3, 1]);
+    cluster.create(1, partitions);
+    set(&mut cluster, "2", Some("true"));
+    cluster.begin(1, |it| it.want_fence = true);
+    cluster.send(&request("3", Some("true")));
+    cluster.call(&ElectLeadersRequest { topic_partitions: None, ..Default::default() });
+    assert_eq!(cluster.show(0), "leader 3 isr [2, 3]");
+}
