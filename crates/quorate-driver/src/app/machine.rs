@@ -50,6 +50,8 @@ pub struct Machine<A: App> {
     report: Box<dyn FnMut(Update<A::Reply>) + Send>,
     authorizer: Option<Arc<dyn Authorizer>>,
     has_failed: bool,
+    /// Whether the directory was formatted for a new cluster, and no data record is applied.
+    is_log_empty: bool,
     /// The last epoch that this node led.
     led: Option<Epoch>,
     /// The epoch of the first batch of control records since the start.
@@ -84,6 +86,7 @@ impl<A: App> Machine<A> {
             report: Box::new(report),
             authorizer: None,
             has_failed: false,
+            is_log_empty: false,
             led: None,
             first_epoch: None,
             forwarded: BTreeMap::new(),
@@ -122,6 +125,7 @@ impl<A: App> Machine<A> {
         if !self.has_failed {
             let update = step(&mut self.state);
             self.has_failed = update.is_err();
+            self.is_log_empty &= matches!(update, Ok(Update::Control(_)));
             if self.has_failed {
                 // The log moves on, so neither a read nor a snapshot may see this state.
                 self.state.shared.close();
@@ -246,6 +250,7 @@ impl<A: App> StateMachine for Machine<A> {
     fn bootstrap(&mut self, records: &[Bytes]) {
         let is_empty = self.state.resumed.is_none_or(|at| at.offset == Offset::ZERO);
         if is_empty && records == [Level::of_new_cluster()] {
+            self.is_log_empty = true;
             self.reports.set_new(true);
         }
     }
@@ -270,7 +275,10 @@ impl<A: App> StateMachine for Machine<A> {
 
     fn leader_changed(&mut self, leadership: &Leadership) {
         // Only the first leader knows that its cluster is new. This disk may replace a lost one.
-        if self.first_epoch.is_some_and(|first| first < leadership.epoch) {
+        // But the initial states on disk can be compared only before the first command.
+        if self.first_epoch.is_some_and(|first| first < leadership.epoch)
+            && self.state.own_origin.is_none()
+        {
             self.reports.set_new(false);
         }
         let same = self.stamper.take().filter(|stamper| stamper.epoch == leadership.epoch);
@@ -303,6 +311,7 @@ impl<A: App> Service for Machine<A> {
             ServiceEvent::Activated if self.reports.is_new_cluster() => {
                 return append_own(self.first_records(), cx);
             }
+            ServiceEvent::Activated if self.is_log_empty => return self.reports.upgrade_format(),
             ServiceEvent::Tick => {
                 if let Some(stamper) = &mut self.stamper {
                     stamper.began.get_or_insert(cx.now());

@@ -43,6 +43,8 @@ pub struct Divergence {
     pub message: String,
     /// The nodes that agree with each other and outnumber this one's side. Empty in a tie.
     pub majority: Vec<i32>,
+    /// Like `majority`, but without the nodes that have since agreed with this one.
+    pub rivals: Vec<i32>,
 }
 
 /// The reports of one node and, on a leader, of all others. Its [`Machine`](super::Machine) and
@@ -266,15 +268,17 @@ impl Inner {
         if groups.is_empty() {
             return;
         }
-        let same = groups.remove(&own).map_or(1, |ids| ids.len() + 1);
+        let agreeing = groups.remove(&own).unwrap_or_default();
+        let same = agreeing.len() + 1;
         let rivals = groups.into_values().max_by_key(Vec::len).unwrap_or_default();
         // A node that copies the wrong state must not turn the verdict around.
         if let Some(verdict) = &mut self.divergence
             && !verdict.majority.is_empty()
             && !rivals.is_empty()
         {
-            if rivals.len() > verdict.majority.len() {
-                verdict.majority = rivals;
+            verdict.rivals.retain(|id| !agreeing.contains(id));
+            if rivals.len() > verdict.rivals.len() {
+                verdict.rivals = rivals;
             }
             return;
         }
@@ -307,7 +311,8 @@ impl Inner {
             since.unwrap_or_default()
         );
         let majority = if is_tie { Vec::new() } else { rivals };
-        self.divergence = Some(Divergence { at: Offset(at), message, majority });
+        self.divergence =
+            Some(Divergence { at: Offset(at), message, rivals: majority.clone(), majority });
     }
 }
 
@@ -389,6 +394,7 @@ mod tests {
         nodes[2].on_digest(Offset(40), Some(8));
         round(&[3]);
         assert!(round(&[2])[1]);
+        assert_eq!(nodes[1].divergence().unwrap().rivals, [1]);
     }
 
     #[test]

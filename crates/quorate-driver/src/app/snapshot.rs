@@ -90,9 +90,8 @@ impl Snapshot {
         Snapshot::try_new([Err::<(), _>(reason.into())])
     }
 
-    /// Reads all items, and returns their number.
-    pub(super) fn count(self) -> Result<u64> {
-        self.0.map(|it| Ok(u64::from(record::split(&it?)?.0 == record::STATE))).sum()
+    pub(super) fn items(self) -> impl Iterator<Item = Result<Bytes>> {
+        self.0
     }
 
     pub(super) fn into_records(

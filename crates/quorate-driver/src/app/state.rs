@@ -179,13 +179,14 @@ impl<A: App> State<A> {
             }
             Body::Stamp(_) => {
                 if app.next_deadline().is_some_and(|deadline| deadline <= time) {
-                    app.on_deadline(&at)?;
+                    guarded(|| app.on_deadline(&at))
+                        .map_err(|it| format!("`on_deadline`: {it}"))?;
                 }
                 return Ok(Ok(None));
             }
             Body::Origin(first) => {
-                let own = self.own_origin.or_else(|| Origin::of(app));
-                own.map_or(Ok(()), |own| own.check(&first))?;
+                let own = self.own_origin.map_or_else(|| Origin::of(app), |own| Ok(Some(own)))?;
+                own.map_or(Ok(()), |own| own.check(&first, false))?;
                 self.header.origin = Some(first);
                 return Ok(Ok(None));
             }
@@ -215,7 +216,7 @@ impl<A: App> State<A> {
             level.check_version(self.version)?;
             // A first voter that is late has not seen the first record, and may have the only data.
             let own = self.own_origin.filter(|own| own.items > 0 && self.level == Level::FIRST);
-            own.zip(self.header.origin).map_or(Ok(()), |(own, first)| own.check(&first))?;
+            own.zip(self.header.origin).map_or(Ok(()), |(own, first)| own.check(&first, true))?;
             self.level = level;
             app.load(&mut reader)?;
             reader.finish()?;

@@ -273,7 +273,7 @@ impl<A: App> Builder<A> {
             reports.upgrade_format();
         }
         machine.check_snapshots(self.scratch, self.ignore_snapshot_digest)?;
-        let (directory, needs_snapshot) = initial_state::adopt(directory, &mut machine)?;
+        let (directory, marker) = initial_state::adopt(directory, &mut machine)?;
         // `configure` can set the interval too.
         let is_scaled = self.snapshot_bytes.is_none()
             && config.snapshots.bytes_between == MIN_SNAPSHOT_INTERVAL_BYTES;
@@ -287,9 +287,9 @@ impl<A: App> Builder<A> {
         let sender =
             Sender::new(&link, &node, &core, &self.connector, reports, self.digest_interval);
         node.runtime.spawn(sender.run());
-        if needs_snapshot {
+        if let Some(marker) = marker {
             let (handle, status) = (node.handle().clone(), link.status.subscribe());
-            node.runtime.spawn(initial_state::snapshot_after_first_batch(handle, status));
+            node.runtime.spawn(initial_state::snapshot_after_first_batch(marker, handle, status));
         }
         let advertised = core.endpoints.get(&core.default_listener).cloned();
         let readiness = Readiness::new(core.fetch_timeout, "the application").into();

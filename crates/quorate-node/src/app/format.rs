@@ -162,7 +162,7 @@ fn invalid(reason: impl ToString) -> FormatError {
 
 /// The directory id of an initial voter. Every node derives the same one, so that the list of
 /// voters needs no ids. Nodes of different releases must agree on it.
-pub(super) fn initial_directory_id(node: NodeId) -> DirectoryId {
+fn initial_directory_id(node: NodeId) -> DirectoryId {
     let mut bytes = *b"Quorate init\0\0\0\0";
     bytes[12..].copy_from_slice(&node.0.to_be_bytes());
     DirectoryId::from_bytes(bytes).expect("the id is not zero")

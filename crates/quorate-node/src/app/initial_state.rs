@@ -4,7 +4,12 @@
 //! therefore begins with one. Several first voters compare their states through the log's first
 //! batch, and take a snapshot after it.
 
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::time::Duration;
+
 use quorate_core::io::ElectionState;
+use quorate_core::message::{ControlRecord, KRaftVersion};
 use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 use quorate_driver::app::Machine;
 use quorate_driver::{Directory, StateMachine as _};
@@ -13,35 +18,40 @@ use quorate_storage::{LOG_DIR, RealFs, quorum_state};
 use tokio::sync::watch;
 
 use super::backup::write_snapshot;
-use super::format::initial_directory_id;
-use super::{App, BackupError, StartError, StateError, Status};
+use super::{App, BackupError, FormatError, StartError, StateError, Status};
 use crate::Handle;
 
 /// The position of a state that precedes its cluster's log.
 pub(super) const POSITION: OffsetAndEpoch = OffsetAndEpoch { offset: Offset(1), epoch: Epoch(1) };
 
-/// Returns the directory, and whether the node must call [`snapshot_after_first_batch`].
+/// Exists while one of several first voters has data that is in no snapshot of its cluster.
+const MARKER_FILE: &str = "quorate-initial-state";
+const SNAPSHOT_BACKOFF: Duration = Duration::from_secs(10);
+
+/// Returns the directory, and the marker if the node must call [`snapshot_after_first_batch`].
 pub(super) fn adopt<A: App>(
-    directory: Directory<RealFs>,
+    mut directory: Directory<RealFs>,
     machine: &mut Machine<A>,
-) -> Result<(Directory<RealFs>, bool), StartError> {
-    let is_new = !directory.has_data_records() && !directory.bootstrap_records().is_empty();
-    let is_first_voter = is_new || directory.id() == initial_directory_id(directory.node());
-    if !is_first_voter || !machine.examine_initial_state() {
-        return Ok((directory, false));
-    }
-    let is_unused = machine.resumes_at().is_some_and(|at| at.offset == Offset::ZERO);
-    if !is_new || !is_unused || directory.voters().is_none_or(|voters| voters.len() > 1) {
-        return Ok((directory, true));
-    }
+) -> Result<(Directory<RealFs>, Option<PathBuf>), StartError> {
     let (fs, options) = directory.opened_with();
-    let is_written = write_first_snapshot(directory, machine).map_err(|error| {
-        StateError::Open(format!("cannot take a snapshot of its initial data: {error}"))
-    })?;
-    if is_written {
-        machine.resume_after(POSITION)?;
+    let (dir, marker) = (options.dir.clone(), options.dir.join(MARKER_FILE));
+    let is_new = !directory.has_data_records() && !directory.bootstrap_records().is_empty();
+    if (is_new || marker.exists()) && machine.examine_initial_state()? {
+        let is_unused = machine.resumes_at().is_some_and(|at| at.offset == Offset::ZERO);
+        if is_new && is_unused && directory.voters().is_some_and(|voters| voters.len() == 1) {
+            let is_written = write_first_snapshot(directory, machine).map_err(|error| {
+                StateError::Open(format!("cannot write the snapshot of its initial data: {error}"))
+            })?;
+            directory = Directory::open(fs, options)?;
+            if is_written {
+                machine.resume_after(POSITION)?;
+                return Ok((directory, None));
+            }
+        }
+        let created = File::create(&marker).and_then(|_| File::open(&dir)?.sync_all());
+        created.map_err(|source| FormatError::Io { dir, source })?;
     }
-    Ok((Directory::open(fs, options)?, !is_written))
+    Ok((directory, marker.exists().then_some(marker)))
 }
 
 /// Returns `false` if the log has already begun. The next opening installs the snapshot.
@@ -59,13 +69,16 @@ fn write_first_snapshot<A: App>(
             epoch: POSITION.epoch,
             leader: None,
             voted: None,
-            kraft_version: quorate_core::message::KRaftVersion(1),
+            kraft_version: KRaftVersion(1),
             voters: Vec::new(),
         };
         quorum_state::write(&RealFs, &log_dir, &election)?;
     }
     let mut file = store.snapshots().create(POSITION)?;
-    let control = recovered.bootstrap.iter().map(control_out).collect();
+    let is_state = |it: &&ControlRecord| {
+        matches!(it, ControlRecord::KRaftVersion(_) | ControlRecord::Voters(_))
+    };
+    let control = recovered.bootstrap.iter().filter(is_state).map(control_out).collect();
     let records = machine.first_snapshot().map(|it| Ok(vec![it.map_err(BackupError::Invalid)?]));
     write_snapshot(POSITION, control, records, |batch| Ok(file.append(batch)?))?;
     file.freeze()?;
@@ -74,11 +87,16 @@ fn write_first_snapshot<A: App>(
 
 /// A failure raises the usual alarm.
 pub(super) async fn snapshot_after_first_batch(
+    marker: PathBuf,
     handle: Handle,
     mut status: watch::Receiver<Status>,
 ) {
-    let has_begun = status.wait_for(|status| status.format > 1).await.is_ok();
-    if has_begun {
-        drop(handle.snapshot().await);
+    if status.wait_for(|status| status.format > 1).await.is_err() {
+        return;
     }
+    while handle.snapshot().await.is_err() {
+        tokio::time::sleep(SNAPSHOT_BACKOFF).await;
+    }
+    // If the file stays, the next start takes another snapshot.
+    drop(tokio::task::spawn_blocking(|| fs::remove_file(marker)).await);
 }

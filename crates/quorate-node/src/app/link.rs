@@ -30,6 +30,8 @@ pub(super) struct Link<R> {
     /// Whether a majority of the voters has another digest.
     is_outvoted: AtomicBool,
     pub(super) serves_when_outvoted: bool,
+    /// Whether a deadline has long been waiting for the stored format.
+    pub(super) is_clock_stopped: AtomicBool,
     pub(super) clock: Clock,
     pub(super) timeout: Duration,
     pub(super) status: watch::Sender<Status>,
@@ -49,6 +51,7 @@ impl<R> Link<R> {
             failure: OnceLock::new(),
             is_outvoted: AtomicBool::new(false),
             serves_when_outvoted: false,
+            is_clock_stopped: AtomicBool::new(false),
             clock: Clock::start(),
             timeout,
             status: watch::Sender::new(Status::new(id)),

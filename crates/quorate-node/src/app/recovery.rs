@@ -57,6 +57,7 @@ pub struct Recovery {
     connector: Connector,
     end: Option<Offset>,
     is_dry_run: bool,
+    last_applied: Option<super::Context>,
 }
 
 /// The result of a [`Recovery`].
@@ -95,6 +96,7 @@ impl Recovery {
             connector: Connector::default(),
             end: None,
             is_dry_run: false,
+            last_applied: None,
         }
     }
 

@@ -1,6 +1,7 @@
 //! The task that reports a node's version and digest to the leader. On the leader, it also appends
 //! the records that change the level and ask for digests.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use quorate_core::message::{ErrorCode, QuorumDescription};
@@ -14,8 +15,10 @@ use super::sender::Sender;
 /// The first interval after a leader change. It doubles with each report.
 const FIRST_INTERVAL: Duration = Duration::from_millis(25);
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The time for which a deadline waits for the stored format before the leader warns.
+/// The time for which a deadline waits for the stored format before an alarm.
 const DEADLINE_WARNING: Duration = Duration::from_secs(10);
+pub(super) const CLOCK_STOPPED: &str = "no deadline passes until the cluster has stored format 3; \
+    upgrade and start all voters and observers, and check `max_format`";
 /// An observer counts until it has not fetched for this long, so that it can restart.
 const OBSERVER_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -29,7 +32,7 @@ impl<R: Send + 'static> Sender<R> {
     ) {
         let (clock, mut interval, mut client) = (self.link.clock, FIRST_INTERVAL, None);
         let (elected_at, mut checked_at) = (clock.now(), clock.now());
-        let mut warn_at = elected_at + DEADLINE_WARNING;
+        let mut waits_since = elected_at;
         loop {
             let (request, on_response) = self.reports.report(self.id);
             let response = match leader {
@@ -51,16 +54,14 @@ impl<R: Send + 'static> Sender<R> {
                     // If this fails, a later round finds the same change again.
                     drop(self.handle.append(token, records));
                 }
-                if !self.reports.has_waiting_deadline() {
-                    warn_at = now + DEADLINE_WARNING;
-                } else if now >= warn_at {
-                    warn_at = now + 6 * DEADLINE_WARNING;
-                    tracing::warn!(
-                        "no deadline passes until the cluster has stored format 3; upgrade and \
-                         start all voters and observers, and check `max_format`"
-                    );
-                }
                 self.hand_over_if_diverged(&quorum).await;
+            }
+            if !self.reports.has_waiting_deadline() {
+                waits_since = clock.now();
+            }
+            let is_stopped = clock.now().since(waits_since) >= DEADLINE_WARNING;
+            if !self.link.is_clock_stopped.swap(is_stopped, Relaxed) && is_stopped {
+                tracing::warn!("{CLOCK_STOPPED}");
             }
             sleep(interval).await;
             interval = INTERVAL.min(interval * 2).min(self.digest_interval.max(FIRST_INTERVAL));
@@ -99,7 +100,7 @@ impl<R: Send + 'static> Sender<R> {
     /// Updates the alarms and the status, and returns the leader's view of the replicas.
     async fn publish(&self) -> Option<QuorumDescription> {
         let divergence = self.reports.divergence();
-        self.link.set_rivals(divergence.as_ref().map_or(&[], |it| &it.majority));
+        self.link.set_rivals(divergence.as_ref().map_or(&[], |it| &it.rivals));
         let (at, message) = divergence.map(|it| (it.at, it.message)).unzip();
         let (quorum, error) = self.handle.on_app_report(message).await?;
         self.link.status.send_if_modified(|status| {

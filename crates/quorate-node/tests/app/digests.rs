@@ -58,6 +58,8 @@ async fn an_outvoted_node_serves_only_local_reads_but_a_tie_stops_nobody() {
     let mut cluster = Cluster::start_with(3, app, settings).await.unwrap();
     cluster.node(3).write(1).await.unwrap();
     cluster.kill(1).await;
+    // A later digest than any that node 1 has reported.
+    cluster.node(3).session().await.unwrap();
     cluster.kill(3).await;
     third.lock().unwrap().sum += 100;
     cluster.restart(3).await.unwrap();

@@ -51,7 +51,12 @@ async fn a_first_voter_with_other_data_stops_at_the_first_batch() {
     let stopped = tokio::time::timeout(LONG, either).await.unwrap().to_string();
     assert!(stopped.contains("initial state differs"), "{stopped}");
     drop(tokio::join!(one.shutdown(), two.shutdown()));
-    assert_eq!(stores.map(|it| it.lock().unwrap().sum), [0, 5]);
+    assert_eq!(stores.each_ref().map(|it| it.lock().unwrap().sum), [0, 5]);
+
+    fleet.recovery(2).from_state("one", Sum::on(&stores[1])).await.unwrap();
+    let copy = start(&fleet.dir(2), &database(0)).await.unwrap();
+    assert_eq!((copy.read(|app| app.sum).await, copy.status().format), (Ok(5), 3));
+    copy.shutdown().await.unwrap();
 }
 
 #[tokio::test]

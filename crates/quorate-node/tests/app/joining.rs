@@ -32,7 +32,7 @@ async fn a_first_start_waits_for_a_late_node_and_is_repeatable() {
     fleet.start(&[3]).await;
     assert_eq!(write(fleet.node(4), "a").await, 1);
     fleet.wait_for_voters(&[1, 2, 3]).await;
-    wait_for(fleet.node(1), |metrics| metrics.status.format == 2).await;
+    wait_for(fleet.node(1), |metrics| metrics.status.format == 3).await;
 
     // A majority is enough from now on.
     fleet.stop(&[1, 2, 3, 4]).await;

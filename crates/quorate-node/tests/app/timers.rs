@@ -91,6 +91,7 @@ async fn the_clock_begins_with_a_deadline_and_outlasts_restarts_snapshots_and_re
     let node = builder().max_format(2).start(Lease(stored.clone())).await.unwrap();
     let mut time = node.write((200, Vec::new())).await.unwrap().reply;
     assert_eq!((time, node.status().format), (Duration::ZERO, 2));
+    crate::fleet::wait_for(&node, |it| it.alarms.iter().any(|it| it.code == "clock-stopped")).await;
     node.shutdown().await.unwrap();
 
     for step in ["upgrade", "resume", "load", "restore"] {
@@ -109,4 +110,19 @@ async fn the_clock_begins_with_a_deadline_and_outlasts_restarts_snapshots_and_re
         node.backup(&file).await.unwrap();
         node.shutdown().await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn an_exported_state_with_a_deadline_needs_its_clock() {
+    let (fleet, time) = (Fleet::new(), Duration::from_secs(1_000_000));
+    let exported = || Lease(Arc::new(Mutex::new((Some(time), Vec::new()))));
+    let refused = fleet.recovery(1).from_state("one", exported()).await.unwrap_err();
+    assert!(refused.to_string().contains("last_applied"), "{refused}");
+    let mut at = Context::new(quorate_node::app::Offset(1 << 55), quorate_node::app::Epoch(3), 0);
+    at.time = time;
+    fleet.recovery(1).last_applied(at).from_state("one", exported()).await.unwrap();
+    let node = builder(&fleet.dir(1)).start(Lease::default()).await.unwrap();
+    expiry(&node).await;
+    assert!(node.status().applied > at.offset);
+    node.shutdown().await.unwrap();
 }

@@ -1,11 +1,12 @@
 //! What a node does with a [`Machine`] before it runs, and how a cluster's log begins.
 
 use bytes::Bytes;
-use quorate_core::{Offset, OffsetAndEpoch};
+use quorate_core::OffsetAndEpoch;
 
 use super::{Machine, Update};
+use crate::app::error::guarded;
 use crate::app::origin::Origin;
-use crate::app::{App, Level, Scratch, StateError, record};
+use crate::app::{App, Context, Level, Scratch, StateError, record};
 use crate::lane::FAILURE_PREFIX;
 
 #[doc(hidden)]
@@ -23,17 +24,38 @@ impl<A: App> Machine<A> {
 
     /// Reads the state on disk of one of a cluster's first voters, unless it has applied the log's
     /// first record. Returns whether it may have data of its own.
-    pub fn examine_initial_state(&mut self) -> bool {
+    pub fn examine_initial_state(&mut self) -> Result<bool, StateError> {
         if self.state.resumed.is_some() && self.state.level == Level::FIRST {
-            self.state.own_origin = self.state.shared.read(Origin::of).flatten();
+            let origin = self.state.shared.read(|app| guarded(|| Origin::of(app)));
+            self.state.own_origin = origin.unwrap_or(Ok(None)).map_err(|error| {
+                StateError::Open(format!("cannot take a snapshot of its initial data: {error}"))
+            })?;
         }
-        self.state.own_origin.is_some_and(|own| own.items > 0)
+        Ok(self.state.own_origin.is_some_and(|own| own.items > 0))
+    }
+
+    /// Restores the clock and the version of a state that has no progress entries.
+    pub fn continue_from(&mut self, last: Option<&Context>) -> Result<(), StateError> {
+        match last {
+            Some(last) => {
+                (self.state.header.clock.time, self.state.level.required) =
+                    (last.time, last.version)
+            }
+            None if self.state.deadline.is_some() => {
+                let reason = "it has deadlines, but no clock; set `Recovery::last_applied`";
+                return Err(StateError::Open(reason.to_owned()));
+            }
+            None => {}
+        }
+        Ok(())
     }
 
     /// The records of a snapshot with which a cluster can begin, or the reason why it fails.
     pub fn first_snapshot(&mut self) -> impl Iterator<Item = Result<Bytes, String>> + use<A> {
-        if self.state.position.offset == Offset::ZERO {
-            self.state.level = self.reports.first_level();
+        // The state itself is the origin of the new cluster.
+        self.state.header.origin = None;
+        if self.state.level.format == 1 {
+            self.state.level.change(self.reports.first_level());
         }
         let mut records = self.records().into_iter().flatten();
         std::iter::from_fn(move || match records.next()? {

@@ -13,12 +13,16 @@ fn ms(ms: u64) -> Instant {
 fn version_3_of_the_stored_format_does_not_change() {
     assert_eq!(hex(&Level::new(3, None).record()), "51030d000000040000000000");
     assert_eq!(hex(&stamp(ms(1))), "51030e00000000000f4240");
-    let mut header =
-        Header { origin: Origin::of(&Sizes(0)), digest: Some((6, 7)), ..Header::default() };
+    let mut header = Header {
+        origin: Origin::of(&Sizes(0)).unwrap(),
+        digest: Some((6, 7)),
+        ..Header::default()
+    };
     [2, 5].into_iter().for_each(|reading| header.clock.on_stamp(Epoch(9), reading));
     let clock =
         "00000025 00000010 00000000000000000000000000000003 01 00000004 00000009 0000000000000005";
-    let origin = "00000016 01 00000004 00000000 00000008 0000000000000001 00";
+    let origin =
+        "00000022 01 00000004 00000000 00000008 0000000000000001 00000008 f92b2e22724a2e86 00";
     let expected = format!("510310 {clock} {origin} 01 00000004 00000006 0000000000000007");
     assert_eq!(hex(&record::with_value(record::HEADER, &header)), expected.replace(' ', ""));
 }
@@ -68,4 +72,11 @@ fn an_application_without_a_deadline_gets_no_stamps() {
     let request = writer([Proposal::command(&0_u32, None)]).next_request(Epoch(1)).unwrap();
     assert_eq!((leader.call(&request).1, leader.host.deadline()), (1, None));
     assert!(!leader.host.service().reports().is_stamping(Epoch(1)));
+}
+
+#[test]
+fn a_state_without_a_digest_is_replaced_only_if_its_bytes_were_equal() {
+    let [empty, used] = [0, 5].map(|count| Origin::of(&Sizes(count)).unwrap().unwrap());
+    assert!(used.check(&empty, false).is_ok() && used.check(&used, true).is_ok());
+    assert!(used.check(&empty, true).unwrap_err().to_string().contains("may differ"));
 }

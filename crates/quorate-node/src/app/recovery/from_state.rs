@@ -2,22 +2,29 @@
 
 use std::io;
 
-use quorate_core::Offset;
+use quorate_core::{Offset, OffsetAndEpoch};
 use quorate_driver::StateMachine as _;
 use quorate_driver::app::Machine;
 use quorate_storage::{RealFs, format};
 
 use super::{Recovered, Recovery, Result, STAGED_FILE};
 use crate::app::backup::{Part, unblock};
-use crate::app::{App, Backup, BackupError, StateError, initial_state};
+use crate::app::{App, Backup, BackupError, Context, StateError, initial_state};
 
 impl Recovery {
+    /// For [`from_state`](Recovery::from_state) with a state that has no progress entries, such as one
+    /// exported from memory: the context of its last call. The clock and the version continue from
+    /// it, and offsets continue above it. A state with deadlines needs this.
+    pub fn last_applied(self, at: Context) -> Recovery {
+        Recovery { last_applied: Some(at), ..self }
+    }
+
     /// Begins the cluster named `cluster` with the state of `app`. Use it when only a database is
     /// left, or to replicate an existing one. Then start the node with the same database, or with an
     /// empty state in memory.
     ///
     /// A database that belonged to the cluster keeps its sessions and its clock. Any other state has
-    /// no sessions, and its [clock](crate::app::Context::time) starts at zero. A state does not name
+    /// no sessions, and may need [`last_applied`](Recovery::last_applied). A state does not name
     /// the old nodes, so pass them to [`peers`](Recovery::peers).
     ///
     /// # Errors
@@ -37,7 +44,13 @@ impl Recovery {
         let mut machine = Machine::open(app, &cluster, 0, |_| true, drop).map_err(invalid)?;
         machine.check_snapshots(None, false).map_err(invalid)?;
         let position = machine.resumes_at().filter(|at| at.offset > Offset::ZERO);
-        let position = position.unwrap_or(initial_state::POSITION);
+        if position.is_none() {
+            machine.continue_from(self.last_applied.as_ref()).map_err(invalid)?;
+        }
+        let given = self
+            .last_applied
+            .map(|at| OffsetAndEpoch::new(Offset(at.offset.0.saturating_add(1)), at.epoch));
+        let position = position.or(given).unwrap_or(initial_state::POSITION);
         let (backup, staged) =
             (Backup::new(cluster, position, Vec::new()), self.dir.join(STAGED_FILE));
         let mut result = self.check(&backup, &self.dir)?;
