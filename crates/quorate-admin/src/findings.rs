@@ -150,7 +150,9 @@ impl Survey {
         findings.extend(links.voters.iter().filter_map(|v| self.replaced_directory(v, links)));
         findings.extend(clusters::mismatches(self));
         findings.extend(settings::voter_lists(self, links.leader));
-        findings.extend(self.views().flat_map(|(_, view)| reported(view)));
+        // `availability` has better evidence than the leader's alarm of why a voter is silent.
+        let alarms = self.views().flat_map(|(_, view)| reported(view));
+        findings.extend(alarms.filter(|alarm| alarm.kind != FindingKind::VoterDown));
         links.add_faults(&mut findings);
         plans::add(self, links.leader, &mut findings);
         findings

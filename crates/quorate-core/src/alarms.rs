@@ -184,10 +184,14 @@ impl Replica {
         let mut add = |kind, node, message| alarms.push(Alarm { kind, node, message });
         let me = self.config.node;
         for ((kind, node), (until, message)) in &self.incidents.0 {
-            let is_resolved = *kind == AlarmKind::ElectionBlocked && self.has_live_leader();
+            let is_resolved = *kind == AlarmKind::ElectionBlocked && self.has_live_leader()
+                || (*kind, *node) == (AlarmKind::RetiredVoter, me) && self.retirement.is_retired;
             if now < *until && !is_resolved {
                 add(*kind, *node, message.clone());
             }
+        }
+        if self.retirement.is_retired {
+            add(AlarmKind::RetiredVoter, me, crate::retired::own_retirement(me));
         }
         if let Some(message) = self.list_change_alarm() {
             add(AlarmKind::ChangedVoterList, me, message);
@@ -257,11 +261,6 @@ impl Replica {
             );
             Alarm { kind: AlarmKind::StuckVoter, node, message }
         })
-    }
-
-    pub(crate) fn incident(&self, now: Instant, kind: AlarmKind, node: NodeId) -> Option<&str> {
-        let (until, message) = self.incidents.0.get(&(kind, node))?;
-        (now < *until).then_some(message)
     }
 
     /// Records an incident, which stays an alarm until it expires.

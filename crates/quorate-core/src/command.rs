@@ -86,7 +86,8 @@ impl Replica {
             Command::LastBatch(batch) => self.set_last_batch(batch),
             Command::Restart(recovered, loss) => {
                 let (config, outbox) = (self.config.clone(), self.outbox.restarted());
-                match Replica::create(config, *recovered, loss, outbox, now, output) {
+                let is_retired = self.retirement.is_retired;
+                match Replica::create(config, *recovered, loss, is_retired, outbox, now, output) {
                     Ok(replica) => *self = replica,
                     Err(error) => return Reply::RestartFailed(error),
                 }

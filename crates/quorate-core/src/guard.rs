@@ -62,13 +62,13 @@ impl Guard {
     /// Every guard, the most restrictive first.
     pub const ALL: [Guard; 10] = [
         Guard::StorageFailed,
+        Guard::Retired,
         Guard::IntegrityFault,
         Guard::Repair(Loss::Unknown),
         Guard::Repair(Loss::ElectionState),
         Guard::Repair(Loss::Votes),
         Guard::Repair(Loss::Records),
         Guard::UnverifiedHistory,
-        Guard::Retired,
         Guard::AwaitingBootstrap,
         Guard::ChangedVoterList,
     ];
@@ -85,7 +85,7 @@ impl Guard {
             Guard::Repair(Loss::Records) => [yes,      yes,        yes,    no,  no,      no,    no],
             Guard::Repair(_)             => [yes,      no,         no,     no,  no,      no,    no],
             Guard::UnverifiedHistory     => [yes,      no,         yes,    yes, yes,     no,    yes],
-            Guard::Retired               => [yes,      yes,        yes,    yes, no,      yes,   yes],
+            Guard::Retired               => [no,       no,         no,     no,  no,      no,    no],
             Guard::AwaitingBootstrap     => [yes,      yes,        yes,    yes, no,      yes,   yes],
             Guard::ChangedVoterList      => [yes,      yes,        yes,    yes, yes,     yes,   yes],
         };
@@ -106,7 +106,7 @@ impl Replica {
         test(Guard::StorageFailed) && self.storage_failed
             || test(Guard::IntegrityFault) && self.integrity_fault.is_some()
             || self.repair.as_ref().is_some_and(|repair| test(Guard::Repair(repair.loss)))
-            || test(Guard::Retired) && self.retirement.rejected_by.is_some()
+            || test(Guard::Retired) && self.retirement.is_retired
             || test(Guard::ChangedVoterList) && self.list_change.is_some()
             || test(Guard::UnverifiedHistory) && self.record_to_compare().is_some()
             || test(Guard::AwaitingBootstrap) && self.awaits_bootstrap()

@@ -103,6 +103,8 @@ pub(crate) enum RequestKind {
     UpdateVoter,
     RepairProbe,
     IdentityProbe,
+    /// See `retired.rs`.
+    LogCheck,
     /// AddRaftVoter or RemoveRaftVoter, sent to auto-join.
     Join,
 }
@@ -202,6 +204,9 @@ impl Outbox {
         let (kind, after) = match &request {
             Request::Fetch(fetch) if fetch.offset == PROBE_OFFSET => {
                 (RequestKind::RepairProbe, self.last_election)
+            }
+            Request::Vote(vote) if crate::retired::is_log_check(vote) => {
+                (RequestKind::LogCheck, self.last_election)
             }
             Request::Vote(vote) if crate::discovery::is_probe(vote) => {
                 (RequestKind::IdentityProbe, self.last_election)

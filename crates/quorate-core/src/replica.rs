@@ -208,13 +208,27 @@ impl Replica {
         now: Instant,
         output: &mut Output,
     ) -> Result<Replica, StartError> {
-        Replica::create(config, recovered, loss, Outbox::default(), now, output)
+        Replica::start_guarded(config, recovered, loss, false, now, output)
+    }
+
+    /// Like [`Replica::start_with_loss`], with the stored result of [`Replica::is_retired`].
+    #[doc(hidden)]
+    pub fn start_guarded(
+        config: Config,
+        recovered: Recovered,
+        loss: Option<Loss>,
+        is_retired: bool,
+        now: Instant,
+        output: &mut Output,
+    ) -> Result<Replica, StartError> {
+        Replica::create(config, recovered, loss, is_retired, Outbox::default(), now, output)
     }
 
     pub(crate) fn create(
         mut config: Config,
         recovered: Recovered,
         loss: Option<Loss>,
+        is_retired: bool,
         outbox: Outbox,
         now: Instant,
         output: &mut Output,
@@ -330,6 +344,7 @@ impl Replica {
             may_fetch_at: None,
             config,
         };
+        replica.retirement.is_retired = is_retired;
         replica.list_change = replica.find_list_change(recovered.election.as_ref(), last_change);
         let mut cx = Context::new(now, output);
         replica.resume(&mut cx, recovered.election);

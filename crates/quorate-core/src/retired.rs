@@ -6,16 +6,23 @@
 //!
 //! The rejection is a top-level error. It carries no epoch, so the retired voters cannot learn the
 //! new epoch and depose the leader with a higher one.
+//!
+//! A replica retires only when its own request is rejected at the address of one of its committed
+//! voters. Anything else only raises an alarm, because it can come from a copy that was restored
+//! elsewhere as a rehearsal. The driver stores the retirement, and only an operator undoes it.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 
 use crate::alarms::AlarmKind;
-use crate::ids::{Epoch, Instant, NodeId, Offset, ReplicaKey};
-use crate::message::{ErrorCode, Received, Request, Response, Unreachable};
-use crate::outbox::RequestKind;
+use crate::ids::{Endpoint, Epoch, Instant, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
+use crate::message::{ErrorCode, Received, Request, Response, Unreachable, VoteRequest};
+use crate::outbox::{Context, RequestKind};
 use crate::replica::Replica;
+use crate::role::Role;
+use crate::voters::VoterSet;
+use crate::wording::term;
 
 /// The least amount by which a recovery advances the log end offset.
 pub const RECOVERY_OFFSET_MARGIN: i64 = 1 << 48;
@@ -26,14 +33,15 @@ pub const RECOVERY_EPOCH_MARGIN: i32 = 1_000_000;
 /// The top-level error for a node from before a recovery.
 pub(crate) const REJECTION: ErrorCode = ErrorCode::INVALID_VOTER_KEY;
 
-const PAGE: &str = "docs/operating/recover.md#retired-voters";
+fn page() -> &'static str {
+    term("docs/operating/recover.md#retired-voters", "\"Backup and recovery\" in the guide")
+}
 
-/// The evidence of a recovery that a replica has seen since it started.
+/// The evidence of a recovery that a replica has seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Retirement {
-    /// The node of a recovered quorum that has rejected this replica. The replica does not
-    /// campaign until that node responds normally, or a leader serves it.
-    pub(crate) rejected_by: Option<NodeId>,
+    /// Whether a recovered quorum has replaced this replica's own.
+    pub(crate) is_retired: bool,
     /// Voters at whose address another directory responds. Their responses are discarded, because a
     /// retired Java voter adopts the epoch of any request, and can later report a higher one.
     displaced: BTreeSet<NodeId>,
@@ -49,6 +57,12 @@ fn is_epoch_gap(old: Epoch, new: Epoch) -> bool {
     new.0.saturating_sub(old.0) >= RECOVERY_EPOCH_MARGIN / 2
 }
 
+/// Whether a Vote request is a *log check*: a pre-vote in epoch 0. Nobody grants it, and only a
+/// node whose log is a recovery ahead of the sender's responds with `REJECTION`.
+pub(crate) fn is_log_check(request: &VoteRequest) -> bool {
+    request.pre_vote && request.epoch == Epoch(0) && request.voter.is_none()
+}
+
 impl Replica {
     fn is_recovered(&self) -> bool {
         self.log.end().0 >= RECOVERY_OFFSET_MARGIN
@@ -58,7 +72,7 @@ impl Replica {
     #[inline]
     pub(crate) fn crosses_recovery(&mut self, now: Instant, request: &Request) -> bool {
         if self.is_from_recovered_quorum(request) {
-            self.raise_own_retirement(now);
+            self.raise_recovered_copy(now);
             return true;
         }
         self.is_recovered() && self.audit_sender(now, request)
@@ -112,13 +126,17 @@ impl Replica {
     /// The alarm text for a retired sender, which may be a broker with partitions to preserve.
     fn older_log(&self, sender: ReplicaKey) -> String {
         let (me, id) = (self.config.node, sender.id);
+        let (log, page) = (term("metadata log", "log"), page());
         let which = match self.voters.voters().find(id) {
             Some(_) => format!("If the new voter {id} runs elsewhere, leave that one running"),
-            None => "If it is a broker, run `quorate recover install` on it".into(),
+            None => String::from(term(
+                "If it is a broker, run `quorate recover install` on it",
+                "To use it again, start it with an empty directory and state",
+            )),
         };
         format!(
-            "node {me} rejects node {sender}, whose metadata log is from before the quorum was \
-             recovered. Stop it, and keep its directories. {which}. See {PAGE}"
+            "node {me} rejects node {sender}, whose {log} is from before the quorum was \
+             recovered. Stop it, and keep its directories. {which}. See {page}"
         )
     }
 
@@ -126,8 +144,9 @@ impl Replica {
     fn other_side(&self, peer: NodeId) -> String {
         format!(
             "node {} and node {peer} are from different sides of a recovery, or have different \
-             plans. Keep the side that has the new leader running, and all directories. See {PAGE}",
-            self.config.node
+             plans. Keep the side that has the new leader running, and all directories. See {}",
+            self.config.node,
+            page()
         )
     }
 
@@ -172,24 +191,16 @@ impl Replica {
     #[inline]
     pub(crate) fn screen_response(
         &mut self,
-        now: Instant,
-        (from, kind): (NodeId, RequestKind),
+        from: NodeId,
         response: Result<Response<Received>, Unreachable>,
     ) -> Result<Response<Received>, Unreachable> {
         let rejection = Unreachable::TopLevel(REJECTION);
         let error = match &response {
             Ok(Response::Vote(response)) => Some(response.error),
             Ok(Response::BeginQuorumEpoch(response)) => Some(response.error),
-            Ok(Response::TopLevel(REJECTION)) | Err(Unreachable::TopLevel(REJECTION)) => {
-                self.on_rejected(now, from, kind);
-                return response;
-            }
             Ok(_) => None,
             Err(_) => return response,
         };
-        let is_served =
-            matches!(&response, Ok(Response::Fetch(fetch)) if fetch.error == ErrorCode::NONE);
-        self.retirement.rejected_by.take_if(|by| *by == from || is_served);
         if !self.is_recovered() {
             return response;
         }
@@ -208,38 +219,90 @@ impl Replica {
         if is_displaced { Err(rejection) } else { response }
     }
 
-    /// Handles a peer's `REJECTION`. Retired and recovered nodes reject each other's election
-    /// requests, but a rejected fetch proves that this replica is the retired node.
-    fn on_rejected(&mut self, now: Instant, from: NodeId, kind: RequestKind) {
-        if self.log.end() == Offset::ZERO {
+    /// Handles a peer's `REJECTION` of this replica's request.
+    #[cold]
+    pub(crate) fn on_rejected(&mut self, cx: &mut Context<'_>, from: NodeId, kind: RequestKind) {
+        let is_voter = self.address_of(from).is_some_and(|at| self.has_committed_voter_at(&at));
+        self.on_unreachable(cx, from, kind, Unreachable::TopLevel(REJECTION));
+        if self.log.end() == Offset::ZERO || self.retirement.is_retired || self.storage_failed {
             return;
         }
-        if kind.is_fetch() || !self.is_recovered() {
-            self.retirement.rejected_by = Some(from);
-            self.raise_own_retirement(now);
-        } else if from.is_replica() {
-            let message = self.other_side(from);
-            self.raise(now, AlarmKind::RetiredVoter, from, message);
+        // Both sides of a recovery reject each other's election requests.
+        let may_be_newer = self.is_recovered() || is_epoch_gap(Epoch(0), self.epoch);
+        if may_be_newer && !kind.is_fetch() && kind != RequestKind::LogCheck {
+            if from.is_replica() {
+                let message = self.other_side(from);
+                self.raise(cx.now, AlarmKind::RetiredVoter, from, message);
+            }
+            // The other roles find out when they fetch.
+            if is_voter && kind == RequestKind::BeginQuorumEpoch {
+                self.send_log_check(cx, from);
+            }
+        } else if is_voter {
+            self.retirement.is_retired = true;
+            // A vote that is still in flight must not elect this replica.
+            self.outbox.forget_requests();
+            if matches!(self.role, Role::Leader(_)) {
+                self.become_resigned(cx, "a recovery has replaced its quorum");
+            }
+        } else {
+            self.raise_recovered_copy(cx.now);
         }
     }
 
-    fn raise_own_retirement(&mut self, now: Instant) {
-        let me = self.config.node;
-        self.raise(now, AlarmKind::RetiredVoter, me, own_retirement(me));
+    fn send_log_check(&mut self, cx: &mut Context<'_>, voter: NodeId) {
+        let Some(to) = self.voter_destination(voter) else { return };
+        let (replica, epoch) = (self.config.key(), Epoch(0));
+        let log_end = OffsetAndEpoch::new(self.log.end(), epoch);
+        let check = VoteRequest { voter: None, replica, epoch, log_end, pre_vote: true };
+        self.outbox.request(cx, to, Request::Vote(check), self.config.request_timeout);
     }
 
-    /// Whether this replica has learned that its own log is from before a recovery. An alarm with
-    /// its node id does not prove that, because a new voter can have the id of a retired one.
-    pub fn is_retired(&self, now: Instant) -> bool {
+    /// The address of a leader, voter or bootstrap server. The ids of identity probes have none.
+    fn address_of(&self, destination: NodeId) -> Option<Endpoint> {
+        match (&self.role, usize::try_from((-2i32).saturating_sub(destination.0))) {
+            (_, Ok(server)) => self.config.bootstrap_servers.get(server).cloned(),
+            (Role::Follower(role), _) if role.leader == destination => {
+                self.leader_destination(role).map(|to| to.endpoint)
+            }
+            _ => self.voter_endpoint(destination).cloned(),
+        }
+    }
+
+    /// Whether another voter has this address. Voters change one at a time, so the committed set is
+    /// the latest one or the one before it, even while the high watermark is unknown.
+    fn has_committed_voter_at(&self, address: &Endpoint) -> bool {
+        let has_address = |voters: &VoterSet| {
+            let mut others = voters.ids().filter(|id| *id != self.config.node);
+            others.any(|id| voters.endpoint(id, &self.config.default_listener) == Some(address))
+        };
+        let uncertain = self.voters.voters_offset().filter(|at| *at >= self.committed);
+        let previous = uncertain.map(|at| self.voters.voters_at(at)).filter(|it| !it.is_empty());
+        has_address(self.voters.voters()) && previous.is_none_or(has_address)
+    }
+
+    fn raise_recovered_copy(&mut self, now: Instant) {
         let me = self.config.node;
-        let alarm = self.incident(now, AlarmKind::RetiredVoter, me);
-        self.retirement.rejected_by.is_some() || alarm.is_some_and(|it| it == own_retirement(me))
+        let message = format!(
+            "node {me} has heard from a recovered copy of its cluster. If the copy replaces this \
+             node's quorum, stop this node and keep its directories. If it is a rehearsal, stop or \
+             isolate the copy. See {}",
+            page()
+        );
+        self.raise(now, AlarmKind::RetiredVoter, me, message);
+    }
+
+    /// Whether this replica has learned that a recovery has replaced its quorum. An alarm with its
+    /// node id does not prove that, because a new voter can have the id of a retired one.
+    pub fn is_retired(&self, _now: Instant) -> bool {
+        self.retirement.is_retired
     }
 }
 
-fn own_retirement(me: NodeId) -> String {
+pub(crate) fn own_retirement(me: NodeId) -> String {
     format!(
-        "node {me} is retired: its quorum has been replaced with `quorate recover` or `quorate \
-         restore`. Stop this node, and keep its directories. See {PAGE}"
+        "node {me} is retired: a recovery or restore has replaced its quorum. Stop this node, and \
+         keep its directories. To reuse it, or to abandon the recovery, see {}",
+        page()
     )
 }

@@ -29,6 +29,7 @@ use crate::message::{CurrentLeader, ErrorCode, Received, Response, Unreachable, 
 use crate::outbox::{Completed, Context, RequestKind};
 use crate::reasons::{CLAIMS_TO_LEAD, NAMED_AS_LEADER};
 use crate::replica::Replica;
+use crate::retired::REJECTION;
 use crate::role::Role;
 use crate::stream::Acknowledged;
 
@@ -91,11 +92,15 @@ impl Replica {
         else {
             return;
         };
+        if let Ok(Response::TopLevel(REJECTION)) | Err(Unreachable::TopLevel(REJECTION)) = response
+        {
+            return self.on_rejected(cx, from, kind);
+        }
         let in_stream = open.is_some() || stream.is_some();
         let mut stays_open = None;
         let before = self.progress();
         let may_be_held = !matches!(&self.role, Role::Follower(role) if !role.allows_long_poll());
-        let handled = match self.screen_response(cx.now, (from, kind), response) {
+        let handled = match self.screen_response(from, response) {
             // Failed storage cannot persist new state, so only stop retrying EndQuorumEpoch.
             Ok(_) if self.storage_failed => {
                 if let Role::Resigned(role) = &mut self.role {
@@ -135,6 +140,7 @@ impl Replica {
                     (RequestKind::IdentityProbe, Response::Vote(response)) => {
                         return self.on_identity_probe(cx, from, Ok(response.error));
                     }
+                    (RequestKind::LogCheck, Response::Vote(_)) => Handled::BackOff,
                     (RequestKind::ApiVersions, Response::ApiVersions(supported)) => {
                         self.on_api_versions_response(cx, from, supported)
                     }

@@ -229,6 +229,7 @@ impl Replica {
         let campaign = |at: Instant, why: Timeout| self.can_campaign(now).then_some((at, why));
         let role = match &self.role {
             _ if self.storage_failed => None,
+            Role::Candidate(_) if self.retirement.is_retired => None,
             Role::Unattached(_) | Role::Candidate(_) if self.is_shutting_down() => None,
             Role::Unattached(role) => {
                 role.election_deadline.and_then(|at| campaign(at, Timeout::Election))

@@ -99,6 +99,12 @@ impl<F: FileSystem> ColdReader<F> {
         self.files.retain(|(used, _)| now.since(*used) < OPEN_FOR);
     }
 
+    /// Closes the snapshots that were deleted, which frees their space.
+    #[doc(hidden)]
+    pub fn close_deleted(&mut self) {
+        self.files.retain(|(_, file)| !matches!(self.snapshots.open(file.snapshot().id), Ok(None)));
+    }
+
     /// Returns `None` if the snapshot is missing or differs from the one that the core knows.
     fn read_chunk(
         &mut self,

@@ -60,4 +60,6 @@ pub struct StorageHealth {
     pub damage: Option<String>,
     /// The repair from a leader, if one is in progress.
     pub repair: Option<RepairStatus>,
+    /// The free space of the directory's disk, if the file system reports it.
+    pub free_bytes: Option<u64>,
 }

@@ -100,13 +100,23 @@ pub struct DriverConfig {
     /// See [`Directory::formatted_ms`](crate::Directory::formatted_ms).
     #[doc(hidden)]
     pub formatted_ms: Option<i64>,
+    /// See [`Store::is_retired`](quorate_storage::Store::is_retired).
+    #[doc(hidden)]
+    pub is_retired: bool,
 }
 
 impl DriverConfig {
     /// Creates a configuration with the default limits.
     pub fn new(core: Config) -> DriverConfig {
         let limits = Limits::default();
-        DriverConfig { core, limits, records_steps: false, loss: None, formatted_ms: None }
+        DriverConfig {
+            core,
+            limits,
+            records_steps: false,
+            loss: None,
+            formatted_ms: None,
+            is_retired: false,
+        }
     }
 }
 
@@ -173,7 +183,8 @@ impl<R: Replies> Driver<R> {
         reader: LogReader<F>,
         wall_ms: i64,
     ) -> Result<(Driver<R>, ApplyQueue), StartError> {
-        let DriverConfig { mut core, limits, records_steps, loss, formatted_ms } = config;
+        let DriverConfig { mut core, limits, records_steps, loss, formatted_ms, is_retired } =
+            config;
         // An idle leader holds a Fetch for this long. Its response must arrive before either timeout.
         let longest_wait = core.fetch_timeout.min(core.request_timeout) / 2;
         core.fetch_max_wait = core.fetch_max_wait.min(longest_wait);
@@ -186,7 +197,8 @@ impl<R: Replies> Driver<R> {
         let (calls, handover) = (Calls::new(&core), Handover::new(core.shutdown_timeout));
         let lag = Lag::new(&core, limits.apply_lag);
         let mut output = Output::default();
-        let mut replica = Replica::start_with_loss(core, recovered, loss, now, &mut output)?;
+        let mut replica =
+            Replica::start_guarded(core, recovered, loss, is_retired, now, &mut output)?;
         healing::load_last_batch(&mut replica, &reader);
         let mut driver = Driver {
             replica,
@@ -320,7 +332,9 @@ impl<R: Replies> Driver<R> {
             Ok(response) if self.replica.awaits(id) => self.check_divergence(now, from, response),
             other => other,
         };
+        let was_retired = self.replica.is_retired(now);
         self.step(now, Input::Response { id, response });
+        self.actions.retires |= !was_retired && self.replica.is_retired(now);
     }
 
     /// Whether a request is an acknowledgement or, if it is a Fetch, may offer a stream.
@@ -390,7 +404,7 @@ impl<R: Replies> Driver<R> {
             self.on_event(now, event);
         }
         self.output.events = events;
-        self.alarms.check(now, &self.replica);
+        self.alarms.check(now, &self.replica, &mut self.snapshots);
         self.recorder.observe(now, &self.replica, self.committed);
         self.run_snapshot_timers(now);
     }

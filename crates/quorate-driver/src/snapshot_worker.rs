@@ -33,6 +33,8 @@ pub enum SnapshotJob {
         /// The highest allowed log start.
         at_most: Offset,
     },
+    /// Verify this snapshot, and then move the log start to it regardless of retention.
+    Reclaim(OffsetAndEpoch),
 }
 
 /// A result for [`Driver::on_snapshot_event`](crate::driver::Driver::on_snapshot_event).
@@ -51,6 +53,9 @@ pub enum SnapshotEvent {
     CleanFailed(StorageError),
     /// The directory cannot be synced. Do not use the worker again.
     Broken(StorageError),
+    /// The free space of the disk has changed.
+    #[doc(hidden)]
+    Space { free_bytes: u64, reserve_bytes: u64 },
 }
 
 /// Creates and receives snapshots, and checks retention. It blocks on the disk.
@@ -59,6 +64,7 @@ pub struct SnapshotWorker<F: FileSystem> {
     log: LogReader<F>,
     retention: Retention,
     wall_ms: Arc<AtomicI64>,
+    free_bytes: Option<u64>,
 }
 
 impl<F: FileSystem> SnapshotWorker<F> {
@@ -67,7 +73,16 @@ impl<F: FileSystem> SnapshotWorker<F> {
         let wall_ms = Arc::new(AtomicI64::new(0));
         let time = wall_ms.clone();
         let lane = SnapshotLane::new(snapshots, move || time.load(Ordering::Relaxed));
-        SnapshotWorker { lane, log, retention, wall_ms }
+        SnapshotWorker { lane, log, retention, wall_ms, free_bytes: None }
+    }
+
+    /// Measures the free space. Call it after each step, and about once a second.
+    #[doc(hidden)]
+    pub fn check_space(&mut self) -> Option<SnapshotEvent> {
+        let snapshots = self.lane.snapshots();
+        let (free_bytes, reserve_bytes) = (snapshots.free_bytes()?, snapshots.reserve_bytes());
+        let has_changed = self.free_bytes.replace(free_bytes) != Some(free_bytes);
+        has_changed.then_some(SnapshotEvent::Space { free_bytes, reserve_bytes })
     }
 
     /// Whether a local snapshot is incomplete, so that [`SnapshotWorker::step`] has work without a
@@ -121,6 +136,13 @@ impl<F: FileSystem> SnapshotWorker<F> {
             SnapshotJob::Discard(id) => {
                 self.lane.discard(id)?;
                 None
+            }
+            SnapshotJob::Reclaim(to) => {
+                let file = self.lane.snapshots().open(to).transpose();
+                file.map(|file| match file.and_then(|file| file.check(&mut |_| ())) {
+                    Ok(_) => SnapshotEvent::Input(Input::MoveLogStart { to }),
+                    Err(error) => SnapshotEvent::CleanFailed(error),
+                })
             }
             SnapshotJob::Clean { known, keep, at_most } => {
                 let cleaned = self.clean(wall_ms, &known, keep, at_most, emit);

@@ -29,6 +29,9 @@ pub(crate) enum FinishedRead {
     Scrub(Scrubbed),
 }
 
+/// How often the open snapshots are checked. A deleted one takes up space until it is closed.
+const CLOSE_INTERVAL: Duration = Duration::from_secs(1);
+
 pub(crate) type Reads = mpsc::Sender<ReadJob>;
 pub(crate) type FinishedReads = UnboundedReceiver<FinishedRead>;
 
@@ -41,8 +44,15 @@ pub(crate) fn start<F: FileSystem>(
     let (reads, inbox) = mpsc::channel();
     let (done, finished) = unbounded_channel();
     thread::Builder::new().name("quorate-read".to_owned()).spawn(move || {
+        let mut close_at = clock.now();
         loop {
-            let timeout = reader.deadline().map_or(Duration::MAX, |at| at.since(clock.now()));
+            let now = clock.now();
+            if now >= close_at {
+                close_at = now + CLOSE_INTERVAL;
+                reader.close_idle(now);
+                reader.close_deleted();
+            }
+            let timeout = reader.deadline().map_or(Duration::MAX, |_| close_at.since(now));
             match inbox.recv_timeout(timeout) {
                 Ok(ReadJob::Read(mut read)) => {
                     let began = clock.now();
@@ -57,7 +67,7 @@ pub(crate) fn start<F: FileSystem>(
                     let read = |from| log.read(from, Offset(i64::MAX), checksum::READ_BYTES);
                     drop(reply.send(checksum::of(range, read)));
                 }
-                Err(RecvTimeoutError::Timeout) => reader.close_idle(clock.now()),
+                Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
         }

@@ -46,6 +46,9 @@ impl DiskThreads {
         if std::mem::take(&mut actions.finishes_repair) {
             submitter.finish_repair();
         }
+        if std::mem::take(&mut actions.retires) {
+            submitter.retire();
+        }
         submitter.submit(std::mem::take(&mut actions.writes));
     }
 
@@ -111,7 +114,7 @@ pub(crate) struct Disk<F: FileSystem> {
 
 impl<F: FileSystem> Disk<F> {
     pub(crate) fn start(&self, store: Store<F>) -> Result<DiskThreads, StartError> {
-        let snapshots = store.snapshots();
+        let snapshots = store.snapshots().with_reserve_for(self.options.limits.segment_bytes);
         let (reports, state) = watch::channel(StoreState::default());
         let waits_for_disk = Arc::new(AtomicBool::new(true));
         let (is_waited_for, groups) = (waits_for_disk.clone(), self.groups.clone());

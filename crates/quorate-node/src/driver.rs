@@ -248,6 +248,7 @@ impl DriverThread {
             Command::AppReport { divergence, reply } => {
                 drop(reply.send(self.driver.on_app_report(now, divergence)));
             }
+            Command::Rival(message) => self.driver.set_rival(message),
             Command::WakeService => {
                 self.driver.on_service_input(quorate_driver::service::ServiceInput::Wake);
             }

@@ -33,6 +33,7 @@ pub(crate) enum Command {
     StorageHealth(oneshot::Sender<StorageHealth>),
     Statistics(oneshot::Sender<NodeStatistics>),
     AppReport { divergence: Option<String>, reply: oneshot::Sender<AppView> },
+    Rival(Option<String>),
     WakeService,
     Shutdown,
 }

@@ -33,6 +33,7 @@ mod pending;
 pub mod raw;
 #[doc(hidden)]
 pub mod readiness;
+mod rivals;
 mod security;
 mod service_link;
 mod snapshots;

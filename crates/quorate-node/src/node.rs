@@ -29,6 +29,7 @@ use crate::extension_link::{self, ExtensionLink, LinkChannels};
 use crate::handle::Handle;
 use crate::leadership::Publisher;
 use crate::monitor::Monitor;
+use crate::rivals::Rivals;
 use crate::security::Security;
 use crate::service_link::{Plain, ServiceLink};
 use crate::statistics::Meters;
@@ -204,6 +205,7 @@ impl<F: FileSystem> NodeBuilder<F> {
     pub fn start_service(mut self, service: impl Service) -> Result<Node, StartError> {
         self.validate()?;
         let NodeBuilder { directory, config, resolver, limits, security } = self;
+        let rivals = Rivals::new(&config.core, &security.connector);
         let (commands, inbox) = mpsc::channel(config.max_waiting_proposals);
         let (leadership, leadership_view) = watch::channel(Leadership::default());
         let (channels, calls, applied) = LinkChannels::new();
@@ -244,6 +246,7 @@ impl<F: FileSystem> NodeBuilder<F> {
             Ok(Ok((shutdown_timed_out, runtime, addresses, clock))) => {
                 let handle =
                     Handle { commands, leadership: leadership_view, groups, calls, applied };
+                runtime.spawn(rivals.watch(handle.clone()));
                 Ok(Node { handle, stopped, shutdown_timed_out, blocked, runtime, addresses, clock })
             }
             Ok(Err(error)) => Err(error),
@@ -298,6 +301,7 @@ fn start_driver<F: FileSystem>(
     driver_config.limits.tail_bytes = config.tail_bytes;
     driver_config.formatted_ms = directory.formatted_ms();
     let (recovered, store) = directory.into_parts();
+    driver_config.is_retired = store.is_retired();
     let (driver, queue) = Driver::start(driver_config, recovered, store.reader(), wall_ms())?;
     Ok((driver, queue, store))
 }

@@ -1,5 +1,7 @@
 //! Decides whether a node is ready to serve.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate_admin::{Finding, FindingKind, Severity};
@@ -14,8 +16,8 @@ const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 #[error("{message}")]
 #[non_exhaustive]
 pub struct NotReady {
-    /// A stable name: `no-leader`, `not-committing`, `catching-up`, `unresponsive`, `stopping`, or
-    /// the code of an alarm that disables the node, such as `under-repair`.
+    /// A stable name: `no-leader`, `not-committing`, `catching-up`, `joining`, `unresponsive`,
+    /// `stopping`, or the code of an alarm that disables the node, such as `under-repair`.
     pub code: &'static str,
     /// The evidence.
     pub message: String,
@@ -41,6 +43,8 @@ pub struct Readiness {
     unapplied: Option<(i64, Instant)>,
     /// Whether the state machine has finished the replay at startup.
     has_replayed: bool,
+    /// Set for a listed node of `create_or_join`: whether its directory still has to join.
+    pub(crate) must_join: Option<Arc<AtomicBool>>,
 }
 
 impl Readiness {
@@ -51,6 +55,7 @@ impl Readiness {
             timeout: fetch_timeout.max(MIN_TIMEOUT),
             unapplied: None,
             has_replayed: false,
+            must_join: None,
         }
     }
 
@@ -71,6 +76,9 @@ impl Readiness {
                            directories";
             return Some(reason(FindingKind::RetiredVoter.code(), message));
         }
+        if let Some(message) = &node.raft.rival {
+            return Some(reason(FindingKind::TwoHistories.code(), message));
+        }
         if let Some(finding) = own {
             return Some(reason(finding.kind.code(), &finding.message));
         }
@@ -86,7 +94,17 @@ impl Readiness {
             }
             reason
         };
-        self.not_committing(node).map(explained).or_else(|| self.behind(now, node))
+        self.not_committing(node)
+            .map(explained)
+            .or_else(|| self.behind(now, node))
+            .or_else(|| self.joining(node))
+    }
+
+    /// A rollout stops the next voter as soon as this node is ready, so it must vote by then.
+    fn joining(&self, node: &NodeStatistics) -> Option<NotReady> {
+        let is_due = |must: &AtomicBool| must.load(Ordering::Relaxed) || node.raft.is_newcomer;
+        (node.raft.is_joining || self.must_join.as_deref().is_some_and(is_due))
+            .then(|| reason("joining", "this node has caught up, but is not a committed voter yet"))
     }
 
     fn not_committing(&self, node: &NodeStatistics) -> Option<NotReady> {

@@ -3,7 +3,7 @@
 mod view;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{self, TryRecvError};
+use std::sync::mpsc::{self, RecvTimeoutError, TryRecvError};
 use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -21,6 +21,8 @@ use crate::stopping::Progress;
 
 /// The number of unread events at which the thread waits for the driver.
 const MAX_EVENTS: usize = 64;
+/// How often an idle thread measures the free space.
+const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The driver's handle to the thread.
 pub(crate) struct SnapshotThread {
@@ -96,9 +98,15 @@ fn run<F: FileSystem>(
 ) {
     let (mut is_broken, mut view) = (false, None::<View>);
     while !is_broken && !events.is_closed() {
+        if let Some(event) = worker.check_space() {
+            let _ = events.blocking_send(event);
+        }
         let message = match worker.is_writing() && view.as_ref().is_none_or(View::is_ready) {
             true => jobs.try_recv(),
-            false => jobs.recv().map_err(TryRecvError::from),
+            false => match jobs.recv_timeout(SPACE_INTERVAL) {
+                Err(RecvTimeoutError::Timeout) => continue,
+                message => message.map_err(|_| TryRecvError::Disconnected),
+            },
         };
         let job = match message {
             Ok(Some(SnapshotJob::Create(OwnSnapshot { content, records }))) => {

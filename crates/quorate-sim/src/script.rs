@@ -47,6 +47,7 @@ impl Recording {
         config: &Config,
         recovered: &Recovered,
         loss: Option<Loss>,
+        is_retired: bool,
     ) -> Recording {
         let lost = match loss {
             None => "",
@@ -55,7 +56,8 @@ impl Recording {
             Some(Loss::Unknown) => " lost=unknown",
             Some(_) => " lost=records",
         };
-        let commands = vec![opening(config, recovered) + lost];
+        let retired = if is_retired { " retired" } else { "" };
+        let commands = vec![opening(config, recovered) + lost + retired];
         Recording { steps: vec![Step { commands, ..Step::default() }] }
     }
 

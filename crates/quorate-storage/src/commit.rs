@@ -187,6 +187,12 @@ impl<F: FileSystem> Committer<F> {
         })
     }
 
+    /// Records durably that a recovery has replaced this log's quorum.
+    #[doc(hidden)]
+    pub fn retire(&mut self) -> Result<(), StorageError> {
+        self.unless_failed(|this| crate::retired::write(&this.fs, &this.log_dir))
+    }
+
     /// See [`Store::await_other_voters`](crate::Store::await_other_voters). `is_new` tells that
     /// Quorate has stored no election state since the format, or since Kafka ran.
     pub(crate) fn await_other_voters(&mut self, is_new: bool) -> Result<bool, StorageError> {

@@ -54,6 +54,11 @@ pub trait FileSystem: Clone + Debug + Send + Sync + 'static {
     fn changed_ms(&self, _path: &Path) -> Option<i64> {
         None
     }
+    /// The space that this process can still use on the disk of a directory, if that is known.
+    #[doc(hidden)]
+    fn free_bytes(&self, _dir: &Path) -> Option<u64> {
+        None
+    }
     /// Describes a path, following symbolic links. The default has no modification times.
     #[doc(hidden)]
     fn stat(&self, path: &Path) -> io::Result<Stat> {

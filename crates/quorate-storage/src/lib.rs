@@ -94,6 +94,7 @@ mod recovery;
 mod removed;
 pub mod repair;
 pub mod reseed;
+mod retired;
 mod scan;
 mod scrub;
 mod segment;

@@ -98,6 +98,19 @@ struct Disk {
     record: Option<Vec<Operation>>,
     faults: BTreeMap<usize, Fault>,
     dead: Option<ErrorKind>,
+    capacity: Option<u64>,
+}
+
+impl Disk {
+    fn free_bytes(&self) -> Option<u64> {
+        let capacity = self.capacity?;
+        let entries = self.dirs.values().flat_map(|dir| dir.current.values());
+        let sizes = entries.filter_map(|entry| match entry {
+            Entry::File(inode) => Some(self.inodes.get(*inode)?.current.len() as u64),
+            Entry::Dir => None,
+        });
+        Some(capacity.saturating_sub(sizes.sum()))
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -135,6 +148,12 @@ enum DirChange {
 }
 
 impl MemFs {
+    /// Limits the total size of the files. A write that would exceed it fails.
+    #[doc(hidden)]
+    pub fn set_capacity(&self, bytes: u64) {
+        self.lock_disk().capacity = Some(bytes);
+    }
+
     /// An empty disk with these directories and their parents.
     pub fn new<P: AsRef<Path>>(dirs: impl IntoIterator<Item = P>) -> MemFs {
         let fs = MemFs::default();
@@ -290,6 +309,10 @@ impl FileSystem for MemFs {
     type File = MemFile;
     type Lock = MemLock;
 
+    fn free_bytes(&self, _dir: &Path) -> Option<u64> {
+        self.lock_disk().free_bytes()
+    }
+
     fn open(&self, path: &Path, how: OpenHow) -> io::Result<MemFile> {
         let mut disk = self.lock_disk();
         let there = disk.find(path);
@@ -424,6 +447,11 @@ impl File for MemFile {
         let (mut disk, failed) = self.begin(OperationKind::Write);
         let dead = disk.dead.is_some();
         let mut bytes = slices.iter().map(|slice| &**slice).collect::<Vec<_>>().concat();
+        if let Some(free) = disk.free_bytes()
+            && position + bytes.len() as u64 > disk.inode(self.inode).current.len() as u64 + free
+        {
+            return Err(ErrorKind::StorageFull.into());
+        }
         if failed.is_err() && !dead {
             // A disk that is full takes what still fits.
             bytes.truncate(bytes.len() / 2);

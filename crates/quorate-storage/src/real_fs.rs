@@ -137,6 +137,12 @@ impl FileSystem for RealFs {
         Ok((named.dev(), named.ino()) == (open.dev(), open.ino()))
     }
 
+    fn free_bytes(&self, dir: &Path) -> Option<u64> {
+        // Some file systems report no size at all.
+        let disk = rustix::fs::statvfs(dir).ok().filter(|disk| disk.f_blocks > 0)?;
+        Some(disk.f_bavail.saturating_mul(disk.f_frsize))
+    }
+
     fn changed_ms(&self, path: &Path) -> Option<i64> {
         // Unlike the modification time, the change time is not preserved by a copy.
         let file = fs::metadata(path).ok()?;

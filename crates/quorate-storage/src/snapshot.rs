@@ -28,12 +28,17 @@ pub use content::{ContentBatches, ContentError, SnapshotContent};
 use part::Part;
 pub use quorate_core::io::Snapshot;
 
+/// A snapshot leaves space for this many log segments, up to `MAX_RESERVE_BYTES`.
+const RESERVED_SEGMENTS: u64 = 4;
+const MAX_RESERVE_BYTES: u64 = 32 << 20;
+
 /// Creates, reads and removes the snapshots of a log directory. All state is on disk, so clones can
 /// be used on any thread. Do not write two snapshots with the same id concurrently.
 #[derive(Clone, Debug)]
 pub struct Snapshots<F> {
     fs: F,
     log_dir: PathBuf,
+    reserve_bytes: u64,
 }
 
 /// The result of [`Snapshots::list`].
@@ -63,7 +68,27 @@ pub struct SnapshotSummary {
 impl<F: FileSystem> Snapshots<F> {
     /// The snapshots in this log directory (`__cluster_metadata-0`).
     pub fn new(fs: F, log_dir: impl Into<PathBuf>) -> Snapshots<F> {
-        Snapshots { fs, log_dir: log_dir.into() }
+        Snapshots { fs, log_dir: log_dir.into(), reserve_bytes: 0 }
+    }
+
+    /// Makes new snapshots fail before they take the last space of a log with such segments.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_reserve_for(self, segment_bytes: u64) -> Snapshots<F> {
+        let reserve_bytes = segment_bytes.saturating_mul(RESERVED_SEGMENTS).min(MAX_RESERVE_BYTES);
+        Snapshots { reserve_bytes, ..self }
+    }
+
+    /// The space that snapshots leave to the log.
+    #[doc(hidden)]
+    pub fn reserve_bytes(&self) -> u64 {
+        self.reserve_bytes
+    }
+
+    /// The free space of the disk, if it is known.
+    #[doc(hidden)]
+    pub fn free_bytes(&self) -> Option<u64> {
+        self.fs.free_bytes(&self.log_dir)
     }
 
     /// Starts a local snapshot. It is not visible until [`SnapshotWriter::freeze`].
@@ -72,7 +97,7 @@ impl<F: FileSystem> Snapshots<F> {
     ///
     /// An I/O error.
     pub fn create(&self, id: OffsetAndEpoch) -> Result<SnapshotWriter<F>, StorageError> {
-        Ok(SnapshotWriter { part: Part::create(&self.fs, &self.log_dir, id)? })
+        Ok(SnapshotWriter { part: Part::create(&self.fs, &self.log_dir, id, self.reserve_bytes)? })
     }
 
     /// Starts receiving a snapshot of the size that the leader reports.
@@ -85,7 +110,10 @@ impl<F: FileSystem> Snapshots<F> {
         id: OffsetAndEpoch,
         size: u64,
     ) -> Result<SnapshotReceiver<F>, StorageError> {
-        Ok(SnapshotReceiver { part: Part::create(&self.fs, &self.log_dir, id)?, size })
+        Ok(SnapshotReceiver {
+            part: Part::create(&self.fs, &self.log_dir, id, self.reserve_bytes)?,
+            size,
+        })
     }
 
     /// Opens a snapshot for reading; `None` if there is none. It stays readable when its file is

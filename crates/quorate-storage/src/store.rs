@@ -75,6 +75,7 @@ pub struct Store<F: FileSystem> {
     last_leader_change: Option<(Offset, ControlRecord)>,
     /// The election state, if any, was not written by Quorate.
     is_new: bool,
+    is_retired: bool,
     lock: F::Lock,
 }
 
@@ -99,6 +100,7 @@ impl<F: FileSystem> Store<F> {
         // found now is relied on from here, so it must outlast a power cut.
         fs.sync_dir(&dir).map_err(StorageError::io("sync", &dir))?;
         fs.sync_dir(&log_dir).map_err(StorageError::io("sync", &log_dir))?;
+        let is_retired = crate::retired::exists(&fs, &log_dir)?;
         let evidence = Evidence::read(&fs, &log_dir, Some(&meta))?;
         partition_metadata::check(&fs, &log_dir)?;
         let recovered = recovery::recover(&fs, &dir, limits, &meta, &evidence)?;
@@ -135,6 +137,7 @@ impl<F: FileSystem> Store<F> {
                 dir,
                 last_leader_change,
                 is_new,
+                is_retired,
                 lock,
             },
         })
@@ -157,6 +160,12 @@ impl<F: FileSystem> Store<F> {
     #[doc(hidden)]
     pub fn await_other_voters(&mut self) -> Result<bool, StorageError> {
         self.committer.await_other_voters(self.is_new)
+    }
+
+    /// Whether the directory was [retired](Committer::retire) when it was opened.
+    #[doc(hidden)]
+    pub fn is_retired(&self) -> bool {
+        self.is_retired
     }
 
     /// The last LeaderChange record that recovery found in the log, and its offset.

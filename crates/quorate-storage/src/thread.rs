@@ -104,6 +104,13 @@ impl Submitter {
         self.lane.changed.notify_one();
     }
 
+    /// Queues [`Committer::retire`], which has no event. Returns at once.
+    #[doc(hidden)]
+    pub fn retire(&self) {
+        self.lane.lock().retires = true;
+        self.lane.changed.notify_one();
+    }
+
     /// The approximate number of submitted bytes that are not durable yet.
     pub fn queued_bytes(&self) -> usize {
         self.lane.lock().bytes
@@ -144,6 +151,7 @@ struct Queue {
     bytes: usize,
     /// The number of queued writes that precede the end of the repair.
     finish_repair_after: Option<usize>,
+    retires: bool,
     stopping: bool,
     failed: bool,
 }
@@ -172,6 +180,9 @@ impl Lane {
     fn next(&self, deadline: Instant) -> Next {
         let mut queue = self.lock();
         loop {
+            if std::mem::take(&mut queue.retires) {
+                return Next::Retire;
+            }
             let writes = queue.take();
             if !writes.is_empty() {
                 return Next::Writes(writes);
@@ -209,6 +220,7 @@ impl Lane {
 enum Next {
     Writes(Vec<(WriteId, StoreWrite)>),
     FinishRepair,
+    Retire,
     Timeout,
     Stop,
 }
@@ -247,6 +259,10 @@ fn commit_until_stopped<F: FileSystem>(
             Next::Writes(writes) => writes,
             Next::FinishRepair => {
                 committer.finish_repair()?;
+                continue;
+            }
+            Next::Retire => {
+                committer.retire()?;
                 continue;
             }
             Next::Timeout => {

@@ -83,7 +83,7 @@ fn has_stopped(guard: Guard) -> bool {
 }
 
 fn forbids_votes(guard: Guard) -> bool {
-    has_stopped(guard) || matches!(guard, Guard::Repair(_))
+    has_stopped(guard) || matches!(guard, Guard::Repair(_) | Guard::Retired)
 }
 
 fn has_lost_epoch(guard: Guard) -> bool {

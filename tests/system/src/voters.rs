@@ -4,10 +4,12 @@
 //! - `join`: the second voter of a quorum, which must not cost it its leader;
 //! - `replace`: three voters for three others, with the command and the leader killed half way, and
 //!   cancelled half way back;
+//! - `disks`: each disk is replaced as soon as the previous node is ready;
 //! - `transfer`: the leadership goes to chosen voters.
 //!
 //! No acknowledged record may be missing in the end, and no leader may change but one that is removed, killed or told to.
 
+mod disks;
 mod leaders;
 pub(crate) mod transfer;
 
@@ -30,6 +32,15 @@ pub(crate) enum Options {
         /// The number of rounds. They alternate between commands and auto-join.
         #[arg(long, default_value_t = 20)]
         rounds: u32,
+    },
+    /// Replaces the disks of controllers with auto-join under load, paced only by readiness.
+    Disks {
+        /// The number of replacements.
+        #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u16).range(1..))]
+        rounds: u16,
+        /// Tests the library's `create_or_join` instead.
+        #[arg(long)]
+        library: bool,
     },
     /// Joins a second node to a single-voter quorum.
     Join {
@@ -60,6 +71,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 pub(crate) fn cases(options: &Options) -> Vec<Case> {
     let (name, rounds, round): (_, _, fn(&Stage, u32) -> Result<Figures>) = match *options {
         Options::Grow { rounds } => ("grow", rounds, grow),
+        Options::Disks { rounds, library } => return vec![disks::case(rounds, library)],
         Options::Join { rounds } => ("join", rounds, |stage, _| join(stage)),
         Options::Replace { rounds } => ("replace", rounds, |stage, _| replace(stage)),
         Options::Transfer { rounds } => return transfer::cases(rounds),

@@ -20,12 +20,12 @@ const PERMISSIONS: [Permission; 7] =
 
 fn forbidden(guard: Guard) -> &'static [Permission] {
     match guard {
-        Guard::StorageFailed => &PERMISSIONS,
+        Guard::StorageFailed | Guard::Retired => &PERMISSIONS,
         Guard::IntegrityFault => &[Replicate, Acknowledge, Vote, Campaign, Resume, Join],
         Guard::Repair(Loss::Records) => &[Vote, Campaign, Resume, Join],
         Guard::Repair(_) => &[Acknowledge, Confirm, Vote, Campaign, Resume, Join],
         Guard::UnverifiedHistory => &[Acknowledge, Resume],
-        Guard::Retired | Guard::AwaitingBootstrap => &[Campaign],
+        Guard::AwaitingBootstrap => &[Campaign],
         Guard::ChangedVoterList => &[],
     }
 }
@@ -88,7 +88,7 @@ fn guarded(id: u8, guards: &[Guard]) -> Replica {
                 });
             }
             Guard::Repair(loss) => replica.repair = Some(Repair::new(*loss)),
-            Guard::Retired => replica.retirement.rejected_by = Some(NodeId(3)),
+            Guard::Retired => replica.retirement.is_retired = true,
             Guard::ChangedVoterList => replica.list_change = grown_from(3).list_change,
             Guard::UnverifiedHistory => replica.list_change = grown_from(1).list_change,
             Guard::AwaitingBootstrap => replica.needs_bootstrap_response = true,

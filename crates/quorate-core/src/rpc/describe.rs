@@ -3,6 +3,7 @@
 
 use alloc::boxed::Box;
 use alloc::format;
+use alloc::vec::Vec;
 
 use crate::io::RequestId;
 use crate::message::{
@@ -32,6 +33,13 @@ impl Replica {
             observers,
             nodes: voters.iter().map(|(id, voter)| (id, voter.endpoints.clone())).collect(),
         })
+    }
+
+    /// The voters that have not fetched within the fetch timeout, if this replica leads.
+    #[doc(hidden)]
+    pub fn silent_voters(&self, now: crate::Instant) -> Vec<crate::NodeId> {
+        let Role::Leader(leader) = &self.role else { return Vec::new() };
+        leader.silent_voters(now, self.config.fetch_timeout).collect()
     }
 
     pub(crate) fn on_describe_replica(&mut self, cx: &mut Context<'_>, id: RequestId) {

@@ -20,6 +20,21 @@ use crate::replica::Replica;
 use crate::role::Role;
 
 impl Replica {
+    /// Whether the quorum is dynamic, and no voter set that this replica knows to be committed has
+    /// ever had it.
+    #[doc(hidden)]
+    pub fn is_newcomer(&self) -> bool {
+        self.voters.kraft_version().is_reconfigurable()
+            && self.removed_at.is_none()
+            && !self.voters.voters_at(self.committed).contains(&self.config.key())
+    }
+
+    /// Whether this replica adds itself to the voters, and that is not committed yet.
+    #[doc(hidden)]
+    pub fn is_joining(&self) -> bool {
+        self.config.auto_join && self.is_newcomer()
+    }
+
     /// Sends the request that updates or adds this replica's voter entry, if one is due.
     pub(super) fn send_own_voter(&mut self, cx: &mut Context<'_>) {
         if self.own_voter_deadline().is_none_or(|at| at > cx.now) {

@@ -209,8 +209,8 @@ impl Harness {
         self.node = description.config.node.0;
         self.last_election = description.recovered.election.clone();
         let mut output = Output::default();
-        let Description { config, recovered, loss, .. } = description;
-        match Replica::start_with_loss(config, recovered, loss, now, &mut output) {
+        let Description { config, recovered, loss, is_retired, .. } = description;
+        match Replica::start_guarded(config, recovered, loss, is_retired, now, &mut output) {
             Ok(mut replica) => {
                 // The content of `batches=` in a Fetch response, if the last batch has one record.
                 let epoch = replica.describe(now).log_end.epoch;

@@ -90,6 +90,7 @@ pub(crate) struct Description {
     pub(crate) config: Config,
     pub(crate) recovered: Recovered,
     pub(crate) loss: Option<Loss>,
+    pub(crate) is_retired: bool,
     /// Each write is durable before anything else happens.
     pub(crate) is_disk_instant: bool,
     /// Nothing ticks but where the script says so.
@@ -233,5 +234,6 @@ pub(crate) fn description(words: &mut Words) -> Result<Description, String> {
             return Err(format!("lost={other}: records, election-state, votes or unknown"));
         }
     };
-    Ok(Description { config, recovered, loss, is_disk_instant, is_by_hand })
+    let is_retired = words.flag("retired");
+    Ok(Description { config, recovered, loss, is_retired, is_disk_instant, is_by_hand })
 }

@@ -57,6 +57,9 @@ pub struct Actions<R: Replies> {
     pub writes: Vec<(WriteId, StoreWrite)>,
     /// Whether to end the directory's repair state. Reset it when that is under way.
     pub finishes_repair: bool,
+    /// Whether to store the replica's retirement. Reset it when that is under way.
+    #[doc(hidden)]
+    pub retires: bool,
     /// A scrub step for the [`ColdReader`](crate::cold::ColdReader).
     pub scrub: Option<ScrubJob>,
     /// Jobs for the [`SnapshotWorker`](crate::snapshot_worker::SnapshotWorker).
@@ -96,6 +99,7 @@ impl<R: Replies> Default for Actions<R> {
         Actions {
             writes: Vec::new(),
             finishes_repair: false,
+            retires: false,
             scrub: None,
             snapshot_jobs: Vec::new(),
             reads: Vec::new(),

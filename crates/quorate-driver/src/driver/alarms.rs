@@ -9,7 +9,9 @@ use quorate_core::io::Event;
 use quorate_core::{Epoch, Instant, NodeId, Offset, RateLimit, Replica};
 use quorate_storage::StoreWrite;
 
+use super::Replies;
 use super::logging::TARGET;
+use super::snapshots::SnapshotState;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The time between two log lines about the same thing.
@@ -21,6 +23,11 @@ const FIRST_START_MS: i64 = 10_000;
 /// The longest that a vote with an empty log goes unreported while the log stays empty. The first
 /// fetch decides sooner, but can take seconds on a busy machine.
 const FIRST_FETCH: Duration = Duration::from_secs(60);
+const SNAPSHOT_STALL: Duration = Duration::from_secs(60);
+const SNAPSHOT_STALLED: &str = "the snapshot has made no progress for a minute, because the code \
+                                that produces it or the disk is blocked";
+/// The silence of a voter, beyond the fetch timeout, that raises an alarm. A restart takes less.
+const VOTER_DOWN: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(super) struct Alarms {
@@ -37,6 +44,11 @@ pub(super) struct Alarms {
     first_batch_ms: Option<i64>,
     /// The reason why the last snapshot failed, unless a later one succeeded.
     snapshot_error: Option<String>,
+    is_snapshot_stalled: bool,
+    /// The time since which each voter has been silent, while this replica leads.
+    silent_since: BTreeMap<NodeId, Instant>,
+    /// The message of the alarm `two-histories`.
+    pub(super) rival: Option<String>,
     /// The message of the alarm `state-diverged`.
     pub(super) divergence: Option<String>,
 }
@@ -65,17 +77,26 @@ impl Alarms {
         let mut alarms = replica.alarms(now);
         alarms.retain(|alarm| !(is_harmless && alarm.kind == AlarmKind::EmptyLogVote));
         let node = replica.id();
-        let failing = self.snapshot_error.as_ref().map(|reason| {
+        let failing = self.snapshot_error().map(|reason| {
             format!(
                 "node {node} cannot write a snapshot, so its log grows without limit. Remove the \
                  cause, and the node tries again by itself. The error is: {reason}"
             )
         });
         let own = [
+            (AlarmKind::TwoHistories, self.rival.clone()),
             (AlarmKind::SnapshotsFailing, failing),
             (AlarmKind::StateDiverged, self.divergence.clone()),
         ];
         alarms.extend(own.into_iter().filter_map(|(kind, it)| Some(Alarm::new(kind, node, it?))));
+        for (voter, _) in self.silent_since.iter().filter(|(_, at)| now.since(**at) >= VOTER_DOWN) {
+            let message = format!(
+                "voter {voter} has acknowledged nothing to leader {node} for over {} s. Start node \
+                 {voter}, or read its log",
+                VOTER_DOWN.as_secs()
+            );
+            alarms.push(Alarm::new(AlarmKind::VoterDown, *voter, message));
+        }
         alarms
     }
 
@@ -86,7 +107,7 @@ impl Alarms {
     }
 
     pub(super) fn snapshot_error(&self) -> Option<&str> {
-        self.snapshot_error.as_deref()
+        self.is_snapshot_stalled.then_some(SNAPSHOT_STALLED).or(self.snapshot_error.as_deref())
     }
 
     pub(super) fn on_write(&mut self, write: &StoreWrite) {
@@ -98,11 +119,21 @@ impl Alarms {
     }
 
     /// Logs the active alarms. It needs no timer, because their causes keep waking the driver.
-    pub(super) fn check(&mut self, now: Instant, replica: &Replica) {
+    pub(super) fn check(
+        &mut self,
+        now: Instant,
+        replica: &Replica,
+        snapshots: &mut SnapshotState<impl Replies>,
+    ) {
         if now < self.next_check {
             return;
         }
         self.next_check = now + CHECK_INTERVAL;
+        self.is_snapshot_stalled = snapshots.requests.stalled_for(now) >= SNAPSHOT_STALL;
+        let mut silent = replica.silent_voters(now);
+        silent.retain(|id| snapshots.served.downloaders(now).all(|(key, _)| key.id != *id));
+        let since = |id| (id, self.silent_since.get(&id).copied().unwrap_or(now));
+        self.silent_since = silent.into_iter().map(since).collect();
         if replica.log_end() == Offset::ZERO
             && replica.alarms(now).iter().any(|alarm| alarm.kind == AlarmKind::EmptyLogVote)
         {
@@ -143,5 +174,91 @@ impl Alarms {
 
     pub(super) fn diagnostics(&self, now: Instant, replica: &Replica) -> Option<Bytes> {
         quorate_rpc::diagnostics::encode(self.active(now, replica), self.leaders.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::OffsetAndEpoch;
+    use quorate_core::config::{Config, Recovered};
+    use quorate_core::io::{Input, Message, Output};
+    use quorate_core::message::{
+        CurrentLeader, ErrorCode, KRaftVersion, Request, Response, VoteResponse,
+    };
+    use quorate_core::voters::{Voter, VoterSet};
+    use quorate_core::{Endpoint, ListenerName};
+
+    use super::*;
+    use crate::driver::fixture::{NoClients, observer};
+    use crate::{Limits, random_directory_id};
+
+    fn at(seconds: u64) -> Instant {
+        Instant::from_start(Duration::from_secs(seconds))
+    }
+
+    #[test]
+    fn a_snapshot_without_progress_raises_an_alarm_until_it_continues() {
+        let ((mut driver, _), id) = (observer(), OffsetAndEpoch::new(Offset(2), Epoch(1)));
+        let progress = driver.snapshots.requests.on_taken(id, false, at(0));
+        let mut records = progress.count(Box::new(std::iter::repeat(Bytes::from("a"))));
+        let mut is_failing = |seconds| {
+            driver.flush(at(seconds));
+            let alarms = driver.alarms.active(at(seconds), &driver.replica);
+            let is_raised = alarms.iter().any(|it| it.kind == AlarmKind::SnapshotsFailing);
+            assert_eq!(driver.alarms.snapshot_error().is_some(), is_raised);
+            is_raised
+        };
+        assert_eq!([59, 60].map(&mut is_failing), [false, true]);
+        records.next();
+        assert_eq!([70, 129, 130].map(is_failing), [false, false, true]);
+    }
+
+    /// Returns node 1 as the leader of two voters. Node 2 has not fetched.
+    fn leader(now: Instant) -> Replica {
+        let [mut config, other] = [1, 2].map(|id| {
+            let name = ListenerName::new("C");
+            let mut config = Config::new(NodeId(id), random_directory_id().unwrap(), name.clone());
+            config.endpoints.insert(name, Endpoint::new(&format!("host-{id}"), 9093));
+            config
+        });
+        let voter = |it: &Config| Voter {
+            directory: None,
+            endpoints: it.endpoints.clone(),
+            kraft_versions: KRaftVersion::SUPPORTED,
+        };
+        config.static_voters =
+            VoterSet::new([&config, &other].map(|it| (it.node, voter(it)))).unwrap();
+        let output = &mut Output::default();
+        let mut replica = Replica::start(config, Recovered::default(), at(0), output).unwrap();
+        while replica.leading_epoch().is_none() {
+            if let Some((through, _)) = std::mem::take(&mut output.writes).pop() {
+                replica.step(now, Input::Durable { through }, output);
+            }
+            replica.step(now, Input::Tick, output);
+            let Some(Message::Request { id, request: Request::Vote(vote), .. }) =
+                output.messages.pop()
+            else {
+                panic!("no request for a vote")
+            };
+            let current = CurrentLeader { epoch: vote.epoch, leader: None, endpoint: None };
+            let response =
+                Ok(Response::Vote(VoteResponse { error: ErrorCode::NONE, current, granted: true }));
+            replica.step(now, Input::Response { id, response }, output);
+        }
+        replica
+    }
+
+    #[test]
+    fn a_leader_raises_an_alarm_about_a_voter_that_stays_silent() {
+        let (mut replica, mut alarms) = (leader(at(100)), Alarms::default());
+        let mut snapshots = SnapshotState::<NoClients>::new(Limits::default(), at(0));
+        let mut down = |seconds, replica: &Replica| {
+            alarms.check(at(seconds), replica, &mut snapshots);
+            let alarms = alarms.active(at(seconds), replica);
+            alarms.iter().find(|it| it.kind == AlarmKind::VoterDown).map(|it| it.node.0)
+        };
+        assert_eq!([100, 129, 130].map(|at| down(at, &replica)), [None, None, Some(2)]);
+        replica.step(at(131), Input::Resign { epoch: Epoch(1) }, &mut Output::default());
+        assert_eq!(down(131, &replica), None);
     }
 }

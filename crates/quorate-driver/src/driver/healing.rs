@@ -85,6 +85,7 @@ impl<R: Replies> Driver<R> {
         StorageHealth {
             damage: self.health.healing.as_ref().map(|healing| healing.error.to_string()),
             repair: self.replica.repair_status(),
+            free_bytes: self.snapshots.free_bytes,
             ..self.health.statistics.clone()
         }
     }

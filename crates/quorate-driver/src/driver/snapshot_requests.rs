@@ -67,6 +67,8 @@ struct Writing<R: Replies> {
     id: OffsetAndEpoch,
     began: Instant,
     progress: Arc<Progress>,
+    /// The bytes written, and the time at which that number was first seen.
+    seen: (u64, Instant),
     is_remote: bool,
     waiters: Vec<Waiter<R>>,
 }
@@ -99,6 +101,21 @@ impl<R: Replies> SnapshotRequests<R> {
     /// The time at which the snapshot being written was taken.
     pub(crate) fn writing_since(&self) -> Option<Instant> {
         self.writing.as_ref().map(|writing| writing.began)
+    }
+
+    /// The bytes of records in the snapshot being written.
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.writing.as_ref().map_or(0, |writing| writing.progress.bytes.load(Ordering::Relaxed))
+    }
+
+    /// The time for which calls have seen no progress of the snapshot being written.
+    pub(crate) fn stalled_for(&mut self, now: Instant) -> Duration {
+        let bytes = self.written_bytes();
+        let Some(writing) = &mut self.writing else { return Duration::ZERO };
+        if writing.seen.0 != bytes {
+            writing.seen = (bytes, now);
+        }
+        now.since(writing.seen.1)
     }
 
     /// Adds a local request. Returns whether to ask the state machine for a snapshot.
@@ -209,8 +226,14 @@ impl<R: Replies> SnapshotRequests<R> {
     ) -> Arc<Progress> {
         let waiters = std::mem::take(&mut self.waiting);
         let progress = Arc::new(Progress::default());
-        self.writing =
-            Some(Writing { id, began: now, progress: progress.clone(), is_remote, waiters });
+        self.writing = Some(Writing {
+            id,
+            began: now,
+            progress: progress.clone(),
+            seen: (0, now),
+            is_remote,
+            waiters,
+        });
         progress
     }
 

@@ -26,6 +26,10 @@ pub(super) struct SnapshotState<R: Replies> {
     /// The last local snapshot and the time at which it was frozen.
     frozen: Option<(OffsetAndEpoch, Instant)>,
     download: Option<Download>,
+    pub(super) free_bytes: Option<u64>,
+    reserve_bytes: u64,
+    /// The snapshot of the last [`SnapshotJob::Reclaim`] in this retention interval.
+    reclaimed: Option<OffsetAndEpoch>,
 }
 
 impl<R: Replies> SnapshotState<R> {
@@ -36,6 +40,9 @@ impl<R: Replies> SnapshotState<R> {
             clean_at: now + limits.retention_interval,
             frozen: None,
             download: None,
+            free_bytes: None,
+            reserve_bytes: 0,
+            reclaimed: None,
         }
     }
 
@@ -152,6 +159,11 @@ impl<R: Replies> Driver<R> {
             SnapshotEvent::Dropped => self.end_snapshot(now, Err(NotTaken::Overtaken)),
             SnapshotEvent::Expired(below) => self.delete_unneeded(below),
             SnapshotEvent::CleanFailed(error) => self.on_clean_failed(now, &error),
+            SnapshotEvent::Space { free_bytes, reserve_bytes } => {
+                self.snapshots.free_bytes = Some(free_bytes);
+                self.snapshots.reserve_bytes = reserve_bytes;
+                self.reclaim_space();
+            }
             SnapshotEvent::Broken(error) => self.on_storage_failed(now, error),
         }
     }
@@ -202,6 +214,7 @@ impl<R: Replies> Driver<R> {
         }
         if self.snapshots.clean_at <= now {
             self.snapshots.clean_at = now + self.limits.retention_interval;
+            self.snapshots.reclaimed = None;
             self.clean(now);
         }
     }
@@ -233,8 +246,35 @@ impl<R: Replies> Driver<R> {
         self.snapshots.requests.on_ended(&mut self.actions, &result, now);
     }
 
+    /// Deletes all that precedes the latest snapshot if the next one might not fit otherwise. This
+    /// overrides retention, the grace period of a new snapshot, and the needs of fetchers.
+    fn reclaim_space(&mut self) {
+        let state = &mut self.snapshots;
+        let (Some(free_bytes), Some(latest)) = (state.free_bytes, self.replica.snapshots().last())
+        else {
+            return;
+        };
+        // The state may have grown. The second reserve gives the deletion time to finish.
+        let next = (latest.size + latest.size / 4).saturating_sub(state.requests.written_bytes());
+        if free_bytes >= next + 2 * state.reserve_bytes {
+            return;
+        }
+        // The size of a snapshot delays the next one, for which the log has no space now.
+        self.notices.push(Notice::SnapshotWritten(0));
+        if self.replica.log_start() < latest.id.offset
+            && state.reclaimed.replace(latest.id) != Some(latest.id)
+        {
+            tracing::info!(
+                target: TARGET, free_bytes, snapshot = %latest.id,
+                "disk space is short: deleting the log and the snapshots before the latest snapshot"
+            );
+            self.actions.snapshot_jobs.push(SnapshotJob::Reclaim(latest.id));
+        }
+    }
+
     /// Starts a retention check.
     fn clean(&mut self, now: Instant) {
+        self.reclaim_space();
         let known = self.replica.snapshots().to_vec();
         let keep = self.snapshots.served.oldest(&known, self.limits.served_snapshot_grace, now);
         if known.len() > 1 {

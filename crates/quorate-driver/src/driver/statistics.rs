@@ -51,6 +51,24 @@ pub struct RaftStatistics {
     pub ignores_static_voters: bool,
     /// Whether this replica has learned that its log is from before a recovery.
     pub is_retired: bool,
+    /// A description of another recovery of the cluster, if a peer of this sole voter leads one.
+    #[doc(hidden)]
+    pub rival: Option<String>,
+    /// See [`Replica::is_newcomer`].
+    #[doc(hidden)]
+    pub is_newcomer: bool,
+    /// Whether this replica adds itself to the voters, and that is not committed yet.
+    pub is_joining: bool,
+    /// The voters that have not fetched within the fetch timeout, if this replica leads.
+    pub silent_voters: Vec<NodeId>,
+}
+
+impl RaftStatistics {
+    /// The number of further voters that can fail before commits stop, if this replica leads.
+    pub fn failures_tolerated(&self) -> Option<usize> {
+        let voters = self.quorum.as_ref()?.voters.len();
+        Some(voters.saturating_sub(self.silent_voters.len() + voters / 2 + 1))
+    }
 }
 
 /// A change of leader or epoch, as one replica saw it.
@@ -180,6 +198,10 @@ impl<R: Replies> Driver<R> {
             responding_leader: responding.cloned(),
             ignores_static_voters: self.replica.ignores_static_voters(),
             is_retired: self.replica.is_retired(now),
+            rival: self.alarms.rival.clone(),
+            is_newcomer: self.replica.is_newcomer(),
+            is_joining: self.replica.is_joining(),
+            silent_voters: self.replica.silent_voters(now),
             quorum: self.replica.describe_quorum(now),
             slowest_commit: recorder.totals.slowest_commit.take(),
             slowest_election: recorder.totals.slowest_election.take(),
@@ -197,6 +219,12 @@ impl<R: Replies> Driver<R> {
     ) -> (Option<QuorumDescription>, Option<String>) {
         self.alarms.divergence = divergence;
         (self.replica.describe_quorum(now), self.alarms.snapshot_error().map(str::to_owned))
+    }
+
+    /// Sets or clears [`RaftStatistics::rival`], and with it the alarm `two-histories`.
+    #[doc(hidden)]
+    pub fn set_rival(&mut self, message: Option<String>) {
+        self.alarms.rival = message;
     }
 
     /// Returns the encoded diagnostics of a DescribeReplica response.

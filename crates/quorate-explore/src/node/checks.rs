@@ -240,6 +240,9 @@ impl Node {
             Guard::StorageFailed if !output.writes.is_empty() => {
                 Err("writes after its storage has failed".into())
             }
+            Guard::Retired if self.replica.leading_epoch().is_some() => {
+                Err("leads although it is retired".into())
+            }
             Guard::ChangedVoterList | Guard::UnverifiedHistory => Ok(()),
             _ if output.events.iter().any(is_campaign) => {
                 Err(format!("campaigns under the guard {guard:?}"))

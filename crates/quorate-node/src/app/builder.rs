@@ -14,7 +14,7 @@ use quorate_network::{Connector, ListenerSecurity};
 use quorate_storage::{Options, RealFs, RollLimits, meta_properties, reseed};
 
 use super::error::parse_address;
-use super::join::{Membership, become_voter};
+use super::join::{Membership, become_voter, must_join};
 use super::link::Link;
 use super::replicated::Inner;
 use super::sender::Sender;
@@ -83,7 +83,7 @@ impl<A: App> Builder<A> {
     ///
     /// | The directory | The node |
     /// |---|---|
-    /// | Is this node's | Starts as usual. |
+    /// | Is this node's | Starts as usual. If it is listed and was never a voter, it becomes one. |
     /// | Is empty, and so are those of **all** other listed voters | Creates the cluster with them, once all are running. |
     /// | Is empty, and another node has records | Copies the log, and then replaces its old disk among the voters. |
     /// | Is empty, and no node responded at the start | Takes the identity of its old disk. It votes once it has the log and all other voters have responded. |
@@ -292,13 +292,17 @@ impl<A: App> Builder<A> {
             node.runtime.spawn(initial_state::snapshot_after_first_batch(marker, handle, status));
         }
         let advertised = core.endpoints.get(&core.default_listener).cloned();
-        let readiness = Readiness::new(core.fetch_timeout, "the application").into();
+        let mut readiness = Readiness::new(core.fetch_timeout, "the application");
         let admin =
             quorate_admin::Admin::new(core.endpoints.into_values().chain(core.bootstrap_servers))
                 .with_connector(self.connector);
-        if let Some(address) = advertised.filter(|_| self.membership.is_some()) {
+        let must_join = must_join(&self.dir);
+        let is_listed = self.membership.as_ref().is_some_and(|it| it.address().is_some());
+        if let Some(address) = advertised.filter(|_| is_listed) {
+            readiness.must_join = Some(must_join.clone());
             node.runtime.spawn(become_voter(
                 self.dir,
+                must_join,
                 node.handle().clone(),
                 admin.clone(),
                 address,
@@ -311,7 +315,7 @@ impl<A: App> Builder<A> {
             state,
             barriers,
             admin,
-            readiness,
+            readiness: readiness.into(),
             open_session,
             keeps_format_1: self.max_format == 1,
         })))

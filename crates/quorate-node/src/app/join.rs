@@ -9,11 +9,13 @@ use std::fs::{self, File};
 use std::io;
 use std::net::ToSocketAddrs as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_admin::existence::{Action, Mode, decide, survey};
 use quorate_admin::{Admin, VoterChange};
-use quorate_core::{Endpoint, ReplicaKey};
+use quorate_core::{Endpoint, Epoch, ReplicaKey};
 use quorate_network::Connector;
 use quorate_storage::RealFs;
 use quorate_storage::format::create_dirs;
@@ -24,8 +26,8 @@ use super::error::parse_address;
 use super::{FormatError, StartError};
 use crate::Handle;
 
-/// Exists from the format until the directory has been a voter's. A node that is removed later does
-/// not add itself again.
+/// Exists from the format until the directory has been a voter's. Until then a removal in the log is
+/// that of the old disk, whose identity the directory may have taken.
 const MARKER_FILE: &str = "quorate-joining";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -112,25 +114,39 @@ fn is_same_address(a: &Endpoint, b: &Endpoint) -> bool {
     a == b || a.port == b.port && resolve(a).any(|a| resolve(b).any(|b| a == b))
 }
 
-/// Makes a listed node a voter, if the cluster that it has found lacks its directory.
-pub(super) async fn become_voter(dir: PathBuf, handle: Handle, admin: Admin, address: Endpoint) {
-    let (marker, mut last_error) = (dir.join(MARKER_FILE), String::new());
-    if !marker.exists() {
-        return;
-    }
-    while let (Some(health), Some(view)) = (handle.storage_health().await, handle.describe().await)
-    {
-        let has_caught_up = health.repair.is_none() && view.high_watermark.is_some();
-        if has_caught_up && view.is_voter && view.committed_voters.is_none() {
+/// Returns whether the directory has the marker, as a flag that [`become_voter`] clears.
+pub(super) fn must_join(dir: &Path) -> Arc<AtomicBool> {
+    Arc::new(dir.join(MARKER_FILE).exists().into())
+}
+
+/// Makes a listed node a voter, unless its directory is one or was removed.
+pub(super) async fn become_voter(
+    dir: PathBuf,
+    must_join: Arc<AtomicBool>,
+    handle: Handle,
+    admin: Admin,
+    address: Endpoint,
+) {
+    let (has_marker, mut last_error) = (must_join.load(Ordering::Relaxed), String::new());
+    while let (Some(view), Some(node)) = (handle.describe().await, handle.statistics().await) {
+        let has_caught_up = node.storage.repair.is_none()
+            && view.high_watermark.is_some()
+            && node.raft.behind_for.is_some();
+        if has_caught_up && !has_marker && !node.raft.is_newcomer {
+            return;
+        }
+        let is_voter = view.is_voter && node.view.is_voter && view.committed_voters.is_none();
+        if has_caught_up && has_marker && is_voter {
+            let marker = dir.join(MARKER_FILE);
             let remove = move || fs::remove_file(marker).and_then(|()| File::open(dir)?.sync_all());
             if let Ok(Err(error)) = tokio::task::spawn_blocking(remove).await {
                 tracing::warn!(%error, file = MARKER_FILE, "cannot remove the file");
             }
-            return;
+            return must_join.store(false, Ordering::Relaxed);
         }
         if has_caught_up
             && !view.is_voter
-            && let Err(error) = change_voters(&admin, view.key, &address).await
+            && let Err(error) = change_voters(&admin, view.key, view.epoch, &address).await
             && last_error != error.message()
         {
             tracing::warn!(error = error.message(), "this node cannot become a voter yet");
@@ -144,9 +160,14 @@ pub(super) async fn become_voter(dir: PathBuf, handle: Handle, admin: Admin, add
 async fn change_voters(
     admin: &Admin,
     me: ReplicaKey,
+    epoch: Epoch,
     address: &Endpoint,
 ) -> quorate_admin::Result<()> {
     let (leader, id) = (admin.leader().await?, me.id.0);
+    // A listed address can lead to the other side of a recovery.
+    if leader.partition.leader_epoch != epoch.0 {
+        return Ok(());
+    }
     let is_mine = |bytes| me.directory.is_some_and(|mine| *mine.as_bytes() == bytes);
     match leader.partition.current_voters.iter().find(|voter| voter.replica_id == id) {
         Some(voter) if is_mine(voter.replica_directory_id.0) || leader.is_live(voter) => Ok(()),

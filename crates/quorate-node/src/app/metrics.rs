@@ -18,7 +18,7 @@ pub struct Metrics {
     /// The leader, the applied offset, and the rest of [`Replicated::status`].
     pub status: Status,
     /// The reason why the node should get no requests now. A ready node has a leader that commits,
-    /// and keeps up with it.
+    /// and keeps up with it. If it adds itself to the voters, that is committed.
     pub not_ready: Option<NotReady>,
     /// The conditions that need an operator, as this node sees them.
     pub alarms: Vec<Alarm>,
@@ -34,6 +34,10 @@ pub struct Metrics {
     pub log_end: Offset,
     /// The voters, in the order of their ids.
     pub voters: Vec<Member>,
+    /// The number of further voters that can fail before writes stop. Only the leader knows it.
+    pub failures_tolerated: Option<usize>,
+    /// The voters that have not fetched within the fetch timeout. Only the leader knows them.
+    pub silent_voters: Vec<i32>,
     /// The observers that have fetched recently. Only the leader knows them.
     pub observers: Vec<Member>,
     /// The end offset of the latest snapshot in the directory, and its size in bytes.
@@ -42,7 +46,7 @@ pub struct Metrics {
     pub snapshot_age: Option<Duration>,
     /// The bytes received of a snapshot that is being downloaded, and its size once that is known.
     pub download: Option<(u64, Option<u64>)>,
-    /// The scrub's progress, and any damage or repair.
+    /// The free space, the scrub's progress, and any damage or repair.
     pub storage: StorageHealth,
     /// The number of epochs whose leader this node has learned.
     pub leader_changes: u64,
@@ -117,6 +121,8 @@ impl Metrics {
             log_start: Offset(view.log_start_offset),
             log_end: Offset(view.log_end_offset.max(0)),
             voters: voters.collect(),
+            failures_tolerated: raft.failures_tolerated(),
+            silent_voters: raft.silent_voters.iter().map(|id| id.0).collect(),
             observers: observers.collect(),
             snapshot: snapshot.map(|it| (Offset(it.end_offset), count(it.size))),
             snapshot_age: raft.created_snapshot.map(|(age, _)| age),

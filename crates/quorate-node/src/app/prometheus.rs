@@ -23,6 +23,17 @@ impl Metrics {
         out.gauge("log_start_offset", "The first offset of the log", self.log_start.0);
         out.gauge("log_end_offset", "The end of the log", self.log_end.0);
         out.gauge("voters", "The number of voters", self.voters.len());
+        if let Some(count) = self.failures_tolerated {
+            out.gauge("failures_tolerated", "The further voters that can fail", count);
+            out.family("voter_up", "gauge", "Whether a voter fetches, on the leader");
+            for id in self.voters.iter().map(|voter| voter.id) {
+                let is_up = !self.silent_voters.contains(&id);
+                out.sample(format_args!("voter_up{{node=\"{id}\"}}"), u8::from(is_up));
+            }
+        }
+        if let Some(bytes) = self.storage.free_bytes {
+            out.gauge("disk_free_bytes", "The free space of the directory's disk", bytes);
+        }
         if let Some(version) = status.lowest_version {
             out.gauge("lowest_version", "The lowest version of the application", version);
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_node::app::{Builder, Metrics, Recovery, Replicated};
 
-use crate::{LONG, List, eventually};
+use crate::{LONG, List};
 
 pub(crate) struct Fleet {
     pub(crate) root: tempfile::TempDir,
@@ -80,7 +80,6 @@ impl Fleet {
     /// Waits until these nodes are the voters, and each can vote.
     pub(crate) async fn wait_for_voters(&self, ids: &[i32]) {
         for id in ids {
-            eventually(|| !self.dir(*id).join("quorate-joining").exists()).await;
             wait_for(self.node(*id), |it| it.is_ready() && it.status.voters == ids).await;
         }
     }

@@ -142,6 +142,9 @@ async fn a_removed_voter_stays_out_and_a_new_disk_replaces_an_added_voter() {
     fleet.stop(&[3]).await;
     fleet.start(&[3, 4]).await;
     write(fleet.node(3), "a").await;
+    for observer in [3, 4] {
+        wait_for(fleet.node(observer), |it| it.is_ready() && it.status.voters == [1, 2]).await;
+    }
     fleet.node(1).add_voter(4, fleet.address(4)).await.unwrap();
     fleet.wipe(&[4]).await;
     fleet.start_with(4, fleet.builder(4, &[1, 2, 4])).await;
@@ -163,4 +166,52 @@ async fn a_wiped_sole_voter_of_a_grown_cluster_asks_its_peers() {
     assert_eq!(list(fleet.node(1)).await, ["a"]);
     fleet.wait_for_voters(&[1, 2, 3]).await;
     fleet.stop(&[1, 2, 3]).await;
+}
+
+#[tokio::test]
+async fn nodes_that_start_in_order_and_an_observer_that_is_listed_later_vote_when_ready() {
+    let mut fleet = Fleet::new();
+    for (id, listed) in [(1, &[1][..]), (2, &[1, 2]), (3, &[1, 2]), (3, &[1, 2, 3])] {
+        fleet.stop(&[id]).await;
+        fleet.start_with(id, fleet.builder(id, listed)).await;
+        let ready = wait_for(fleet.node(id), |it| it.is_ready()).await;
+        assert_eq!(Vec::from_iter(ready.voters.iter().map(|voter| voter.id)), listed);
+    }
+    fleet.stop(&[1, 2, 3]).await;
+}
+
+/// `cargo xtask voters disks --library` runs more rounds.
+#[tokio::test]
+async fn disks_are_replaced_under_load_as_fast_as_readiness_allows() {
+    let rounds = std::env::var("QUORATE_DISK_ROUNDS").map_or(3, |it| it.parse().unwrap());
+    let mut fleet = Fleet::started().await;
+    fleet.start(&[4]).await;
+    let (client, (stop, stopped)) = (fleet.node(4).clone(), tokio::sync::watch::channel(false));
+    let load = tokio::spawn(async move {
+        let mut acknowledged = Vec::new();
+        for command in (0..u64::MAX).take_while(|_| !*stopped.borrow()).map(|it| it.to_string()) {
+            match client.write(command.clone()).await {
+                Ok(written) => acknowledged.push((written.reply, command)),
+                Err(error) => assert!(error.is_unknown(), "{error}"),
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        acknowledged
+    });
+    for id in (1..=3).cycle().take(rounds) {
+        fleet.wipe(&[id]).await;
+        fleet.start_with(id, fleet.builder(id, &[1, 2, 3]).snapshot_bytes(64 << 10)).await;
+        wait_for(fleet.node(id), |it| it.is_ready()).await;
+    }
+    stop.send_replace(true);
+    let acknowledged = load.await.unwrap();
+    assert!(!acknowledged.is_empty());
+    for id in 1..=3 {
+        let applied = list(fleet.node(id)).await;
+        for (count, command) in &acknowledged {
+            assert_eq!(applied.get(usize::try_from(count - 1).unwrap()), Some(command));
+        }
+    }
+    println!("{rounds} disks replaced, {} writes acknowledged and all there", acknowledged.len());
+    fleet.stop(&[1, 2, 3, 4]).await;
 }

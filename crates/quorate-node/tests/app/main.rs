@@ -12,6 +12,7 @@ mod messages;
 mod metrics;
 mod old_releases;
 mod recovery;
+mod retired;
 mod stalls;
 mod timers;
 mod versions;

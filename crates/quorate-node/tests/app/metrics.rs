@@ -64,3 +64,19 @@ async fn metrics_answer_while_the_application_is_blocked() {
         node.snapshot().await.unwrap_err();
     }
 }
+
+#[tokio::test]
+async fn a_new_leader_reports_a_voter_that_never_fetched_from_it() {
+    let mut cluster = cluster(3).await;
+    let dead = cluster.leader().await.unwrap();
+    wait_for(&cluster.node(dead), |it| it.failures_tolerated == Some(1)).await;
+    cluster.kill(dead).await;
+    write(&cluster.node(dead % 3 + 1), "a").await;
+    let leader = cluster.node(cluster.leader().await.unwrap());
+    let metrics = wait_for(&leader, |it| it.is_ready() && it.silent_voters == [dead]).await;
+    let text = metrics.prometheus();
+    let down = format!("voter_up{{node=\"{dead}\"}} 0");
+    for line in ["failures_tolerated 0", "disk_free_bytes ", &down] {
+        assert!(text.contains(&format!("\nquorate_app_{line}")), "{line} is not in {text}");
+    }
+}

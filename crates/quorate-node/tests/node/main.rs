@@ -13,5 +13,6 @@ mod service;
 mod slow_and_foreign;
 mod slow_link;
 mod snapshots;
+mod space;
 mod transfers;
 mod wishes;

@@ -1,5 +1,5 @@
 //! A quorum is recovered, and voters from before return. The `separation` checker keeps them apart
-//! from it. In the quiet phase they must stop campaigning, because no role may change at rest.
+//! from it. In the quiet phase each of them must have retired, and none may lead.
 
 use super::*;
 use crate::procedure::Procedure;

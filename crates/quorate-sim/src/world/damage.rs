@@ -80,10 +80,17 @@ impl<W: Workload> World<'_, W> {
         }
     }
 
-    /// Runs a scrub step and ends the directory's repair state, if the driver asks for it.
+    /// Runs a scrub step and stores a retirement or the end of a repair, if the driver asks for it.
     pub(super) fn dispatch_health(&mut self, node: usize, process: &mut Process<W::Machine>) {
         if let Some(job) = process.driver.actions().scrub.take() {
             self.send_to_driver(node, Inbound::Scrubbed(process.reader.scrub(job)));
+        }
+        if std::mem::take(&mut process.driver.actions().retires) {
+            if let Err(error) = process.store.committer().retire() {
+                process.store_failed = true;
+                self.send_to_driver(node, Inbound::StoreFailed(error));
+            }
+            self.count_disk_failures(node);
         }
         if std::mem::take(&mut process.driver.actions().finishes_repair) {
             match process.store.committer().finish_repair() {

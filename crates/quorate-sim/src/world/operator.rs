@@ -152,12 +152,10 @@ impl<W: Workload> World<'_, W> {
         if let Some(step) = self.operator.as_ref()?.steps.front() {
             return Some(format!("the operator is at {step:?}"));
         }
-        // Retired voters can elect each other, and their followers contact nobody else.
         let is_unaware = |node: &usize| {
             self.machines[*node].process.as_ref().is_none_or(|process| {
                 let (replica, now) = (process.driver.replica(), self.local(*node, process));
-                let leader = replica.describe(now).leader;
-                !replica.is_retired(now) && !leader.is_some_and(|id| self.facts.is_foreign(id))
+                !replica.is_retired(now) || replica.leading_epoch().is_some()
             })
         };
         let mut retired =

@@ -4,8 +4,8 @@
 use quorate_core::Offset;
 use quorate_driver::Outcome;
 
-use super::{Happening, World, micros};
-use crate::clock::{MS, Micros, SECOND};
+use super::{Happening, World};
+use crate::clock::{MS, Micros};
 use crate::plan::IDLE;
 use crate::workload::Workload;
 
@@ -36,9 +36,6 @@ const PROBE: Micros = 50 * MS;
 
 /// More events than this, for each node and second at rest, are no rest: a fetch and its answer, ten timers.
 const MAX_IDLE_EVENTS: u64 = 600;
-
-/// A timer, a request and a response, and a wake-up for each message.
-const EVENTS_PER_RETRY: u64 = 5;
 
 impl<W: Workload> World<'_, W> {
     pub(super) fn begin_quiet(&mut self) {
@@ -93,11 +90,7 @@ impl<W: Workload> World<'_, W> {
             }
             let nodes = u64::try_from(self.machines.len()).unwrap_or(1);
             let per_second = (self.events - events) * 1_000_000 / (self.now - since) / nodes;
-            // A retired voter without a leader asks each other voter again after every backoff.
-            let retired = self.facts.nodes.iter().filter(|node| node.is_foreign).count();
-            let backoff = micros(self.plan.timeouts.retry_backoff).max(1);
-            let retries = (retired * (self.plan.voters - 1)) as u64 * SECOND / backoff;
-            if per_second > MAX_IDLE_EVENTS + retries * EVENTS_PER_RETRY / nodes {
+            if per_second > MAX_IDLE_EVENTS {
                 return self.fail("busy-loop", format!("{per_second} events a second at rest"));
             }
             self.is_done = true;

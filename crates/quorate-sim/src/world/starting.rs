@@ -271,12 +271,13 @@ impl<W: Workload> World<'_, W> {
         };
         self.stepped = node;
         if self.trace.is_on {
-            self.trace.recordings.insert(node, Recording::of_start(&config, &recovered, loss));
+            let recording = Recording::of_start(&config, &recovered, loss, store.is_retired());
+            self.trace.recordings.insert(node, recording);
         }
         let mut config = DriverConfig::new(config);
         (config.limits, config.records_steps) = (self.tuning.limits, true);
         config.limits.pipelining = self.tuning.pipelines(node, self.machines[node].boot);
-        config.loss = loss;
+        (config.loss, config.is_retired) = (loss, store.is_retired());
         let wall_ms = self.machines[node].clock.wall_ms(self.now);
         let start = Driver::start(config, recovered.clone(), store.reader(), wall_ms);
         let (driver, apply_queue) = match start {

@@ -10,7 +10,7 @@ use crate::fs::FileSystem;
 use crate::snapshot::remove_if_there;
 use crate::{
     checkpoint, epoch_checkpoint, last_run, partition_metadata, quarantine, quorum_state, removed,
-    repair, segment,
+    repair, retired, segment,
 };
 
 /// Returns the base offsets of the segments, or an error for an invalid name. Changes nothing.
@@ -63,6 +63,7 @@ pub(super) fn remove_leftovers<F: FileSystem>(
         epoch_checkpoint::FILE_NAME,
         partition_metadata::FILE_NAME,
         removed::FILE_NAME,
+        retired::FILE_NAME,
         last_run::FILE_NAME,
         repair::MARKER_FILE,
         quarantine::COPY,

@@ -1,6 +1,6 @@
 //! A snapshot that is not whole yet, under a name that a start removes.
 
-use std::io::IoSlice;
+use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,6 +27,7 @@ pub(super) struct Part<F: FileSystem> {
     file: Arc<F::File>,
     len: u64,
     synced: u64,
+    reserve_bytes: u64,
     is_frozen: bool,
     /// The first error. A sync that is tried again may succeed without the data.
     failed: Option<StorageError>,
@@ -37,6 +38,7 @@ impl<F: FileSystem> Part<F> {
         fs: &F,
         log_dir: &Path,
         id: OffsetAndEpoch,
+        reserve_bytes: u64,
     ) -> Result<Part<F>, StorageError> {
         assert!(id != checkpoint::BOOTSTRAP, "a snapshot contains a record");
         // One process has the directory, and a start removes what the one before has left.
@@ -45,7 +47,17 @@ impl<F: FileSystem> Part<F> {
         let path = log_dir.join(checkpoint::file_name(id).replace(".checkpoint", &part));
         let file = fs.open(&path, OpenHow::Truncate).map_err(StorageError::io("create", &path))?;
         let (fs, file) = (fs.clone(), Arc::new(file));
-        Ok(Part { fs, id, path, file, len: 0, synced: 0, is_frozen: false, failed: None })
+        Ok(Part {
+            fs,
+            id,
+            path,
+            file,
+            len: 0,
+            synced: 0,
+            reserve_bytes,
+            is_frozen: false,
+            failed: None,
+        })
     }
 
     pub(super) fn id(&self) -> OffsetAndEpoch {
@@ -66,6 +78,7 @@ impl<F: FileSystem> Part<F> {
 
     pub(super) fn append(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
         self.unless_failed(|part| {
+            part.check_space(bytes.len() as u64)?;
             let start = part.len;
             for piece in bytes.chunks(WRITE_BYTES) {
                 part.file
@@ -93,6 +106,23 @@ impl<F: FileSystem> Part<F> {
             small_file::sync_parent(&part.fs, &path)
         })?;
         Ok(Snapshot { id: self.id, size: self.len })
+    }
+
+    /// A failed append stops the node, whereas a failed snapshot is retried. But only a snapshot
+    /// lets the log shrink, so a small one needs to leave no more than its own size.
+    fn check_space(&self, more: u64) -> Result<(), StorageError> {
+        let reserve = self.reserve_bytes.min(self.len + more);
+        let dir = self.path.parent().filter(|_| reserve > 0);
+        let Some(free) = dir.and_then(|dir| self.fs.free_bytes(dir)) else { return Ok(()) };
+        if free >= more + reserve {
+            return Ok(());
+        }
+        let reason =
+            format!("the disk has only {free} bytes free, of which {reserve} are kept for the log");
+        Err(StorageError::io("write", &self.path)(io::Error::new(
+            io::ErrorKind::StorageFull,
+            reason,
+        )))
     }
 
     fn sync(&mut self) -> Result<(), StorageError> {
@@ -137,7 +167,7 @@ mod tests {
     fn positions_beyond_32_bits_are_written_and_read() {
         let dir = tempfile::tempdir().unwrap();
         let id = OffsetAndEpoch::new(Offset(9), Epoch(1));
-        let mut part = Part::create(&RealFs, dir.path(), id).unwrap();
+        let mut part = Part::create(&RealFs, dir.path(), id, 0).unwrap();
         for around in [1 << 31, 1 << 32] {
             (part.len, part.synced) = (around - 4, around - 4);
             part.append(b"overflow").unwrap();

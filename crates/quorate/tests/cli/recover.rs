@@ -145,6 +145,14 @@ fn one_survivor_restores_the_quorum_and_a_retired_voter_is_rejected() {
         wait_until("the retired voter's alarm", || retired(&cluster, 3) == [3]);
         let leader = cluster.wait_for_leader(new.epoch).unwrap();
         assert!(leader.leader != 3 && leader.high_watermark > new.high_watermark);
+
+        // It remembers that without the new quorum.
+        wait_until("the stored retirement", || {
+            cluster.node(3).unwrap().log_dir().join("retired-voter").exists()
+        });
+        cluster.kill_all();
+        cluster.start(3).unwrap();
+        wait_until("the alarm after a restart", || retired(&cluster, 3) == [3]);
     }
 }
 

@@ -99,6 +99,9 @@ const RAFT: &[Metric] = metrics! {
     quorate_raft_voters [RAFT "number-of-voters" Same]
     "The number of voters."
     => Gauge(|s| Some(view(s)?.voters.len() as f64));
+    quorate_raft_failures_tolerated []
+    "The number of further voters that can stop fetching before commits stop. Leader only."
+    => Gauge(|s| Some(node(s)?.raft.failures_tolerated()? as f64));
     quorate_raft_observers [RAFT "number-of-observers" Same]
     "The number of observers, including brokers. Leader only."
     => Gauge(|s| Some(raft(s)?.quorum.as_ref()?.observers.len() as f64));
@@ -264,6 +267,9 @@ const STORAGE: &[Metric] = metrics! {
     quorate_storage_pending_write_age_seconds []
     "The age of the oldest write that is not durable yet, or 0."
     => Gauge(|s| Some(view(s)?.oldest_unfinished_write_ms.max(0) as f64 / 1e3));
+    quorate_storage_free_bytes []
+    "The free space of the metadata log's disk."
+    => Gauge(|s| Some(node(s)?.storage.free_bytes? as f64));
     quorate_storage_scrubbed_bytes_total []
     "The bytes that the background scrub has checked."
     => Counter(|s| Some(node(s)?.storage.scrubbed_bytes as f64));
