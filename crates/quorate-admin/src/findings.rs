@@ -67,7 +67,7 @@ impl Finding {
             EmptyLogVote | NeverCampaigns | UnderRepair | VoterDown | NotExamined
             | StaleRegistration | RemovedVoter | InvalidConfig | FalseFencing | WeakSecurity
             | VoterListsDiffer | SettingsDiffer | StalledMoves | FencedBroker | RevocationList
-            | SuspendedRetention => Severity::Warning,
+            | SuspendedRetention | MissingPoolMember | NoFitSpare => Severity::Warning,
             _ => Severity::Alarm,
         }
     }
@@ -118,7 +118,7 @@ impl Survey {
     /// Diagnoses the quorum. Returns at most one finding per kind and node, the most serious first.
     ///
     /// A minority of stopped voters is no finding, and neither is a node that only this client
-    /// cannot reach, a weak security setting, or a problem with a revocation list;
+    /// cannot reach, a weak security setting, or a problem with a revocation list or a spare;
     /// [`Survey::causes`] reports these. Kafka nodes report no alarms, so stuck voters and copies go
     /// unnoticed under a Kafka leader.
     pub fn findings(&self, leader: Option<&QuorumDescription>) -> Vec<Finding> {
@@ -133,7 +133,11 @@ impl Survey {
         findings.retain(|it| {
             !matches!(
                 it.kind,
-                FindingKind::VoterDown | FindingKind::WeakSecurity | FindingKind::RevocationList
+                FindingKind::VoterDown
+                    | FindingKind::WeakSecurity
+                    | FindingKind::RevocationList
+                    | FindingKind::MissingPoolMember
+                    | FindingKind::NoFitSpare
             )
         });
         sorted(findings)

@@ -35,6 +35,7 @@ pub mod existence;
 mod findings;
 #[doc(hidden)]
 pub mod log_dirs;
+mod pool;
 mod quorum;
 mod reassign;
 mod snapshot;

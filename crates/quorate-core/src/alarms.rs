@@ -171,6 +171,10 @@ kinds! {
     StalledMoves = "stalled-moves",
     /// A revocation list expires soon, cannot be used, or revokes the node's own certificate.
     RevocationList = "revocation-list",
+    /// A node of the voter pool neither votes nor responds to the leader.
+    MissingPoolMember = "missing-pool-member",
+    /// No spare could replace a voter.
+    NoFitSpare = "no-fit-spare",
 }
 
 /// Recent incidents, each with its expiry time and message.

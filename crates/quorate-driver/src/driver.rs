@@ -32,6 +32,7 @@ mod served;
 mod service;
 mod snapshot_requests;
 mod snapshots;
+mod spares;
 mod statistics;
 mod transfers;
 
@@ -72,6 +73,9 @@ pub use self::service::LeaderCall;
 use self::service::ServiceState;
 pub use self::snapshot_requests::NotTaken;
 use self::snapshots::SnapshotState;
+use self::spares::Spares;
+#[doc(hidden)]
+pub use self::spares::{PolicyError, PolicySetting, VoterPolicy};
 use self::statistics::Recorder;
 pub use self::statistics::{Election, RaftStatistics};
 use self::transfers::Transfers;
@@ -103,6 +107,9 @@ pub struct DriverConfig {
     /// See [`Store::is_retired`](quorate_storage::Store::is_retired).
     #[doc(hidden)]
     pub is_retired: bool,
+    /// The pool from which this node, while it leads, replaces dead voters.
+    #[doc(hidden)]
+    pub voter_policy: Option<VoterPolicy>,
 }
 
 impl DriverConfig {
@@ -116,6 +123,7 @@ impl DriverConfig {
             loss: None,
             formatted_ms: None,
             is_retired: false,
+            voter_policy: None,
         }
     }
 }
@@ -161,6 +169,7 @@ pub struct Driver<R: Replies> {
     transfers: Transfers,
     handover: Handover,
     lag: Lag,
+    spares: Option<Box<Spares>>,
     recorder: Recorder,
     /// Notices for the next [`Driver::feed`].
     notices: Vec<Notice>,
@@ -183,8 +192,15 @@ impl<R: Replies> Driver<R> {
         reader: LogReader<F>,
         wall_ms: i64,
     ) -> Result<(Driver<R>, ApplyQueue), StartError> {
-        let DriverConfig { mut core, limits, records_steps, loss, formatted_ms, is_retired } =
-            config;
+        let DriverConfig {
+            mut core,
+            limits,
+            records_steps,
+            loss,
+            formatted_ms,
+            is_retired,
+            voter_policy,
+        } = config;
         // An idle leader holds a Fetch for this long. Its response must arrive before either timeout.
         let longest_wait = core.fetch_timeout.min(core.request_timeout) / 2;
         core.fetch_max_wait = core.fetch_max_wait.min(longest_wait);
@@ -196,6 +212,7 @@ impl<R: Replies> Driver<R> {
         let latest = recovered.snapshots.last().map(|snapshot| snapshot.id);
         let (calls, handover) = (Calls::new(&core), Handover::new(core.shutdown_timeout));
         let lag = Lag::new(&core, limits.apply_lag);
+        let spares = voter_policy.map(|policy| Spares::new(policy, &core));
         let mut output = Output::default();
         let mut replica =
             Replica::start_guarded(core, recovered, loss, is_retired, now, &mut output)?;
@@ -226,6 +243,7 @@ impl<R: Replies> Driver<R> {
             transfers: Transfers::default(),
             handover,
             lag,
+            spares,
             recorder: Recorder::default(),
             notices: Vec::new(),
             has_advanced: false,
@@ -267,7 +285,8 @@ impl<R: Replies> Driver<R> {
     pub fn deadline(&self, now: Instant) -> Instant {
         let core = self.output.deadline.map(|(at, _)| at);
         let stop = self.stopping.as_ref().map(|(at, _)| *at);
-        let others = [core, stop, self.health.deadline(), self.observer_deadline(now)];
+        let spares = self.spares.as_deref().and_then(Spares::deadline);
+        let others = [core, stop, spares, self.health.deadline(), self.observer_deadline(now)];
         let clients = [self.reads.deadline(), self.transfers.deadline(), self.handover.deadline()];
         others.into_iter().chain(clients).flatten().fold(self.snapshots.deadline(), Instant::min)
     }
@@ -385,6 +404,7 @@ impl<R: Replies> Driver<R> {
         self.tick(now);
         self.run_health_timers(now);
         self.run_lag(now);
+        self.run_spares(now);
         self.run_transfers(now);
         self.run_handover(now);
         self.run_reads(now);

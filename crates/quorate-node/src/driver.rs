@@ -313,7 +313,10 @@ impl DriverThread {
     }
 
     fn on_extension(&mut self, input: LinkInput) {
-        if matches!(input, LinkInput::Request(ExtensionRequest::DescribeApply, _)) {
+        if matches!(
+            input,
+            LinkInput::Request(ExtensionRequest::DescribeApply | ExtensionRequest::CheckFitness, _)
+        ) {
             self.observe_applier(self.clock.now());
         }
         match input {

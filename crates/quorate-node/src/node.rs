@@ -19,6 +19,7 @@ use quorate_storage::fs::FileSystem;
 use quorate_storage::{StorageError, Store, meta_properties};
 use tokio::sync::{mpsc, watch};
 
+use crate::VoterPolicy;
 use crate::apply::ApplyThread;
 use crate::clock::{Clock, wall_ms};
 use crate::config::NodeConfig;
@@ -119,6 +120,7 @@ impl Node {
             resolver: Resolver::default(),
             limits: Limits::default(),
             security: Security::default(),
+            voter_policy: None,
         }
     }
 
@@ -167,6 +169,7 @@ pub struct NodeBuilder<F: FileSystem> {
     pub(crate) limits: Limits,
     resolver: Resolver,
     pub(crate) security: Security,
+    voter_policy: Option<VoterPolicy>,
 }
 
 impl<F: FileSystem> NodeBuilder<F> {
@@ -190,6 +193,13 @@ impl<F: FileSystem> NodeBuilder<F> {
         self
     }
 
+    /// Sets the pool from which the leader chooses the voters. It turns auto-join off.
+    #[doc(hidden)]
+    pub fn voter_policy(mut self, voter_policy: Option<VoterPolicy>) -> Self {
+        self.config.core.auto_join &= voter_policy.is_none();
+        NodeBuilder { voter_policy, ..self }
+    }
+
     /// Starts the node with an empty state machine, as [`Node::start`] does.
     ///
     /// # Errors
@@ -204,7 +214,7 @@ impl<F: FileSystem> NodeBuilder<F> {
     /// See [`StartError`]. The directory is closed.
     pub fn start_service(mut self, service: impl Service) -> Result<Node, StartError> {
         self.validate()?;
-        let NodeBuilder { directory, config, resolver, limits, security } = self;
+        let NodeBuilder { directory, config, resolver, limits, security, voter_policy } = self;
         let rivals = Rivals::new(&config.core, &security.connector);
         let (commands, inbox) = mpsc::channel(config.max_waiting_proposals);
         let (leadership, leadership_view) = watch::channel(Leadership::default());
@@ -218,7 +228,8 @@ impl<F: FileSystem> NodeBuilder<F> {
         thread::Builder::new().name("quorate-driver".to_owned()).spawn(move || {
             // Reports the stop even if this thread panics.
             let stop = StopOnDrop(Some(stop));
-            let builder = NodeBuilder { directory, config, limits, resolver, security };
+            let builder =
+                NodeBuilder { directory, config, limits, resolver, security, voter_policy };
             let built =
                 runtime.block_on(build(builder, service, inbox, channels, leadership, counted));
             match built {
@@ -259,7 +270,7 @@ impl<F: FileSystem> NodeBuilder<F> {
     #[doc(hidden)]
     pub fn check(mut self) -> Result<(), StartError> {
         self.validate()?;
-        start_driver(self.directory, &self.config, self.limits)?;
+        start_driver(self.directory, &self.config, self.limits, self.voter_policy)?;
         for listener in self.config.listeners.iter().filter(|listener| !listener.host.is_empty()) {
             quorate_network::bind_host(&listener.host, 0)
                 .map_err(|source| listen_error(listener, source))?;
@@ -295,11 +306,13 @@ fn start_driver<F: FileSystem>(
     directory: Directory<F>,
     config: &NodeConfig,
     limits: Limits,
+    voter_policy: Option<VoterPolicy>,
 ) -> Result<(Driver<Channels>, ApplyQueue, Store<F>), StartError> {
     let mut driver_config = DriverConfig::new(config.core.clone());
     (driver_config.limits, driver_config.loss) = (limits, directory.loss());
     driver_config.limits.tail_bytes = config.tail_bytes;
     driver_config.formatted_ms = directory.formatted_ms();
+    driver_config.voter_policy = voter_policy;
     let (recovered, store) = directory.into_parts();
     driver_config.is_retired = store.is_retired();
     let (driver, queue) = Driver::start(driver_config, recovered, store.reader(), wall_ms())?;
@@ -337,7 +350,7 @@ async fn build<F: FileSystem>(
     leadership: watch::Sender<Leadership>,
     groups: Arc<AtomicU64>,
 ) -> Result<DriverThread, StartError> {
-    let NodeBuilder { directory, config, limits, resolver, security } = builder;
+    let NodeBuilder { directory, config, limits, resolver, security, voter_policy } = builder;
     let cluster = directory.cluster_id().to_owned();
     let bootstrap = directory.bootstrap_records().to_vec();
     let (id, (fs, options)) = (directory.id(), directory.opened_with());
@@ -345,7 +358,7 @@ async fn build<F: FileSystem>(
     let leadership = Publisher::new(leadership);
     let monitor = Monitor::new(&config, options.dir.clone(), leadership.clone());
     let clock = Clock::start();
-    let (driver, queue, store) = start_driver(directory, &config, limits)?;
+    let (driver, queue, store) = start_driver(directory, &config, limits, voter_policy)?;
     let snapshots = store.snapshots();
 
     let (context, context_view) = watch::channel(ServerContext {

@@ -31,6 +31,8 @@ pub use quorate_core::{
 pub use quorate_driver::apply::SnapshotTriggers;
 pub use quorate_driver::damage::StorageHealth;
 pub use quorate_driver::driver::{Election, NotTaken, RaftStatistics, ReadError, StopReason};
+#[doc(hidden)]
+pub use quorate_driver::driver::{PolicySetting, VoterPolicy};
 pub use quorate_driver::{
     CommittedBatch, Directory, Histogram, LeaderToken, Leadership, NotAppended, OpenError, Outcome,
     Retention, SnapshotReader, SnapshotRecords, StateMachine, conformance, random_directory_id,

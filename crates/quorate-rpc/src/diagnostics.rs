@@ -7,7 +7,8 @@ use quorate_core::alarms::{Alarm, AlarmKind};
 use quorate_core::{Epoch, NodeId};
 use quorate_wire::Message;
 use quorate_wire::message::{
-    DescribedAlarm, DescribedLeader, DescribedLink, ReplicaDiagnostics, SharedSettings,
+    DescribedAlarm, DescribedLeader, DescribedLink, DescribedPool, ReplicaDiagnostics,
+    SharedSettings,
 };
 
 /// Adds an alarm to the result of [`encode`]. Does nothing if the message is too long.
@@ -26,6 +27,12 @@ pub fn add_links(encoded: &mut Bytes, links: Vec<DescribedLink>) {
 #[doc(hidden)]
 pub fn add_settings(encoded: &mut Bytes, settings: SharedSettings) {
     amend(encoded, |diagnostics| diagnostics.settings = Some(settings));
+}
+
+/// Adds the leader's voter pool to the result of [`encode`].
+#[doc(hidden)]
+pub fn add_pool(encoded: &mut Bytes, pool: DescribedPool) {
+    amend(encoded, |diagnostics| diagnostics.pool = Some(pool));
 }
 
 fn amend(encoded: &mut Bytes, change: impl FnOnce(&mut ReplicaDiagnostics)) {

@@ -57,6 +57,9 @@ pub enum ExtensionRequest {
     },
     /// Requests the progress of the node's state machine.
     DescribeApply,
+    /// DescribeApply as a leader's routine check of its voter pool.
+    #[doc(hidden)]
+    CheckFitness,
 }
 
 /// The response to an [`ExtensionRequest`].
@@ -116,7 +119,9 @@ impl ExtensionRequest {
             ExtensionRequest::ChecksumLog { .. } => ExtensionApi::ChecksumLog,
             ExtensionRequest::ProbePeers => ExtensionApi::ProbePeers,
             ExtensionRequest::DescribeBrokers { .. } => ExtensionApi::DescribeBrokers,
-            ExtensionRequest::DescribeApply => ExtensionApi::DescribeApply,
+            ExtensionRequest::DescribeApply | ExtensionRequest::CheckFitness => {
+                ExtensionApi::DescribeApply
+            }
         }
     }
 
@@ -166,8 +171,9 @@ impl ExtensionRequest {
                 body.broker_id = only.map_or(-1, |id| id.0);
                 frame(REQUEST_HEADER_VERSION, &header, &body)
             }
-            ExtensionRequest::DescribeApply => {
+            ExtensionRequest::DescribeApply | ExtensionRequest::CheckFitness => {
                 let mut body = DescribeApplyRequest::default();
+                body.is_fitness_check = matches!(self, ExtensionRequest::CheckFitness);
                 body.cluster_id = cluster_id;
                 frame(REQUEST_HEADER_VERSION, &header, &body)
             }
@@ -211,7 +217,10 @@ impl ExtensionRequest {
             }
             ExtensionApi::DescribeApply => {
                 let body = DescribeApplyRequest::decode_exact(VERSION, frame)?;
-                (body.cluster_id, Ok(ExtensionRequest::DescribeApply))
+                match body.is_fitness_check {
+                    true => (body.cluster_id, Ok(ExtensionRequest::CheckFitness)),
+                    false => (body.cluster_id, Ok(ExtensionRequest::DescribeApply)),
+                }
             }
             _ => (None, Err(ErrorCode::UNSUPPORTED_VERSION)),
         };
@@ -245,7 +254,7 @@ impl ExtensionRequest {
                 let body = ProbePeersResponse::decode_exact(VERSION, frame)?;
                 ExtensionResponse::ProbePeers(unless_error(body.error_code, body.links))
             }
-            ExtensionRequest::DescribeApply => {
+            ExtensionRequest::DescribeApply | ExtensionRequest::CheckFitness => {
                 let body = DescribeApplyResponse::decode_exact(VERSION, frame)?;
                 ExtensionResponse::DescribeApply(unless_error(body.error_code, body))
             }

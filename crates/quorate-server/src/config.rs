@@ -14,6 +14,7 @@ pub mod keys;
 pub(crate) mod listeners;
 pub(crate) mod network;
 mod node;
+mod pool;
 pub(crate) mod properties;
 mod providers;
 mod quorum;
@@ -61,6 +62,8 @@ pub struct Config {
     pub(crate) campaigns: bool,
     /// `controller.quorum.auto.join.enable`: this node adds itself to the voters.
     pub(crate) auto_join: bool,
+    /// `quorate.voters.*`.
+    pub(crate) voter_policy: Option<quorate_node::VoterPolicy>,
     /// See [`Config::guard_empty_voter`].
     pub(crate) guards_empty_voter: bool,
     /// `controller.quorum.*`.
@@ -162,7 +165,7 @@ impl Config {
         warnings.extend(security::warnings(properties, &listeners));
         warnings.extend(odd_values(&quorum));
         let directories = directories::select(properties, &mut warnings)?;
-        Ok(Config {
+        let config = Config {
             file: properties.file.clone(),
             controller,
             broker,
@@ -176,6 +179,7 @@ impl Config {
             bootstrap_servers,
             campaigns: campaigns(properties)?,
             auto_join: auto_join(properties, controller)?,
+            voter_policy: None,
             guards_empty_voter: false,
             quorum,
             storage: storage_settings(properties)?,
@@ -183,7 +187,8 @@ impl Config {
             properties: properties.clone(),
             warnings,
             security_problems: Vec::new(),
-        })
+        };
+        config.with_voter_pool()
     }
 
     /// Rejects a configuration that Quorate can format but cannot run. The key stores and

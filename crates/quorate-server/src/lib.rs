@@ -39,7 +39,7 @@ pub use error::{Error, ErrorKind};
 #[doc(hidden)]
 pub use http::count_dropped_log_lines;
 #[doc(hidden)]
-pub use http::status::plan_as_json;
+pub use http::status::{plan_as_json, pool_as_json};
 pub use quorate_controller::Loggers;
 pub use quorate_controller::Statistics;
 #[doc(hidden)]

@@ -208,6 +208,7 @@ impl<F: FileSystem> Prepared<F> {
         let settings = config.shared_settings(directory.cluster_id());
         let mut builder = Node::builder(directory, node_config)
             .shared_settings(settings)
+            .voter_policy(config.voter_policy.clone())
             .connector(connector.clone())
             .weak_security(weakness_alarm(id, &findings));
         for (name, security) in listeners.iter().cloned() {

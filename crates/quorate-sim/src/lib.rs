@@ -80,6 +80,7 @@ mod facts;
 pub mod history;
 mod machine;
 pub mod plan;
+mod pool;
 mod procedure;
 mod process;
 pub mod random;

@@ -85,7 +85,7 @@ pub(crate) fn listener() -> ListenerName {
     ListenerName::new("CONTROLLER")
 }
 
-fn endpoint(index: usize) -> Endpoint {
+pub(crate) fn endpoint(index: usize) -> Endpoint {
     let port = FIRST_PORT.saturating_add(u16::try_from(index).unwrap_or(u16::MAX));
     Endpoint::new(&format!("h{}", index + 1), port)
 }

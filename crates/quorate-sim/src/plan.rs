@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::clock::{MS, Micros, SECOND};
 use crate::disk::DiskOperation;
+use crate::pool::Pool;
 use crate::procedure::Procedure;
 use crate::random::Random;
 
@@ -357,6 +358,7 @@ pub enum Action {
 
 /// [`Action`] is exhaustive, so newer actions are proposals of no records with these sizes.
 /// The sizes from `TRANSFER` up to `READ` also carry the target.
+const POOL: u64 = TRANSFER - 3;
 const PROCEDURE: u64 = TRANSFER - 2;
 const START_SCRIPT: u64 = TRANSFER - 1;
 const TRANSFER: u64 = u64::MAX - 256;
@@ -416,6 +418,16 @@ impl Action {
 
     pub(crate) fn as_procedure(self) -> Option<Procedure> {
         Procedure::ALL.into_iter().find(|it| Action::procedure(*it) == self)
+    }
+
+    /// Gives all nodes a voter pool.
+    pub(crate) fn pool(pool: Pool) -> Action {
+        Action::Propose { pick: pool.encode(), records: 0, size: POOL }
+    }
+
+    pub(crate) fn as_pool(self) -> Option<Pool> {
+        let Action::Propose { pick, records: 0, size: POOL } = self else { return None };
+        Some(Pool::decode(pick))
     }
 
     pub(crate) fn as_call(self) -> Option<Call> {

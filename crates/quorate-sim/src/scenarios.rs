@@ -51,6 +51,7 @@ mod slow_flushes;
 mod slow_start;
 mod snapshot_faults;
 mod snapshots;
+mod spares;
 mod start_scripts;
 mod timers;
 mod unaware_voter;
@@ -157,6 +158,7 @@ pub const ALL: &[Scenario] = &[
     without_its_leader::SCENARIO,
     voter_list::SCENARIO,
     retired::SCENARIO,
+    spares::SCENARIO,
 ];
 
 /// Finds a scenario by name.

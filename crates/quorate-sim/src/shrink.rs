@@ -144,6 +144,7 @@ impl<W: Workload> Shrinker<'_, W> {
                 for (_, action) in &mut plan.schedule {
                     if action.as_call().is_none()
                         && action.as_procedure().is_none()
+                        && action.as_pool().is_none()
                         && let Action::Propose { records, size, .. } = action
                     {
                         (*records, *size) = (1.min(*records), 0);

@@ -14,6 +14,7 @@ mod reads;
 mod scripts;
 mod service;
 mod snapshots;
+mod spares;
 mod starting;
 mod steps;
 mod storage;
@@ -79,6 +80,7 @@ pub(crate) struct World<'a, W: Workload> {
     checkers: Vec<(&'static str, Box<dyn Checker>)>,
     other_history: Option<histories::OtherHistory>,
     operator: Option<Operator>,
+    spares: Option<spares::Spares>,
     pub(crate) counters: Counters,
     pub(crate) trace: Trace,
     pub(crate) digest: Digest,
@@ -154,6 +156,8 @@ enum Happening {
     Clients,
     /// The operator continues its procedure.
     Operate,
+    /// A node dies in the middle of an automatic voter change.
+    Interrupt { node: usize },
     /// Faults end.
     Quiet,
     /// Is the cluster well again?
@@ -245,6 +249,7 @@ impl<'a, W: Workload> World<'a, W> {
             checkers: checkers::all(),
             other_history: None,
             operator: Operator::new(plan, seed),
+            spares: spares::Spares::new(plan),
             counters: Counters::default(),
             trace: Trace { is_on: is_traced, ..Trace::default() },
             digest: Digest::default(),
@@ -336,6 +341,7 @@ impl<'a, W: Workload> World<'a, W> {
             Happening::Unfill { node } => self.machines[node].disk.fill(false),
             Happening::Clients => self.notify_clients(ClientEvent::Timer),
             Happening::Operate => self.operate(),
+            Happening::Interrupt { node } => self.interrupt_change(node),
             Happening::Quiet => self.begin_quiet(),
             Happening::Probe => self.probe(),
         }

@@ -54,6 +54,7 @@ mod scram_credentials;
 mod update_features;
 mod update_raft_voter;
 mod vote;
+mod voter_pool;
 
 pub use acls::*;
 pub use add_raft_voter::*;
@@ -97,6 +98,7 @@ pub use scram_credentials::*;
 pub use update_features::*;
 pub use update_raft_voter::*;
 pub use vote::*;
+pub use voter_pool::*;
 
 /// A request message, with its response type and API key.
 pub trait Request: Message {

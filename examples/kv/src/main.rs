@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Parser};
-use quorate_node::app::{self, Replicated, Result};
+use quorate_node::app::{self, Replicated, Result, VoterPool};
 use redis_protocol::resp2::types::OwnedFrame as Frame;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -59,6 +59,12 @@ struct Run {
     /// The Raft addresses of other nodes. A node that joins needs them.
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     peers: Vec<String>,
+    /// The voters and their spares. The leader keeps three of them voting. The same on each node.
+    #[arg(long, value_name = "ID@HOST:PORT", value_delimiter = ',', value_parser = voter)]
+    pool: Vec<(i32, String)>,
+    /// The silence after which a spare replaces a voter.
+    #[arg(long, default_value_t = 300_000, requires = "pool")]
+    replace_after_ms: u64,
     /// The longest time that a read or a write waits for the cluster.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=3_600_000))]
     timeout_ms: u64,
@@ -97,6 +103,10 @@ async fn run(options: Run) -> Result<()> {
         .timeout(Duration::from_millis(options.timeout_ms));
     if let Some(address) = &options.raft {
         builder = builder.listen(address);
+    }
+    if !options.pool.is_empty() {
+        let delay = Duration::from_millis(options.replace_after_ms);
+        builder = builder.voter_pool(VoterPool::new(options.pool).replace_after(delay));
     }
     if let Some(bytes) = options.snapshot_bytes {
         builder = builder.snapshot_bytes(bytes);

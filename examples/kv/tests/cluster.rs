@@ -9,17 +9,23 @@ use tempfile::TempDir;
 
 const KV: &str = env!("CARGO_BIN_EXE_kv");
 
-/// Nodes 0 to 3, of which the first few are voters.
+/// Nodes 0 to 4, of which the first few are voters.
 struct Cluster {
     dir: TempDir,
     ports: Vec<u16>,
+    /// More arguments of `kv run`.
+    flags: Vec<String>,
 }
 
 impl Cluster {
     fn format(voters: usize) -> Cluster {
-        let cluster = Cluster { dir: TempDir::new().unwrap(), ports: free_ports(8).unwrap() };
+        let cluster = Cluster {
+            dir: TempDir::new().unwrap(),
+            ports: free_ports(10).unwrap(),
+            flags: Vec::new(),
+        };
         let list: Vec<_> = (0..voters).map(|id| format!("{id}@{}", cluster.raft(id))).collect();
-        for id in 0..4 {
+        for id in 0..5 {
             let role = format!("--voters={}", list.join(","));
             let mut format = cluster.command("format", id);
             format.args(["--cluster", "test", "--id", &id.to_string()]);
@@ -35,7 +41,7 @@ impl Cluster {
     }
 
     fn raft(&self, id: usize) -> String {
-        format!("127.0.0.1:{}", self.ports[4 + id])
+        format!("127.0.0.1:{}", self.ports[5 + id])
     }
 
     fn start(&self, id: usize, timeout_ms: u32) -> (Process, Client) {
@@ -44,6 +50,7 @@ impl Cluster {
         let mut run = self.command("run", id);
         run.args(["--listen", &listen, "--raft", &self.raft(id), "--peers", &peers.join(",")]);
         run.args(["--snapshot-bytes=4096", &format!("--timeout-ms={timeout_ms}")]);
+        run.args(&self.flags);
         let log = self.dir.path().join(format!("{id}.log"));
         (Process::start("kv", &mut run, &log).unwrap(), self.connect(id))
     }
@@ -121,6 +128,32 @@ fn every_node_serves_and_the_data_outlives_them_all() {
     assert_eq!(clients[0].call("GET n"), "101");
     assert_eq!(clients[1].call("SET lock c NX"), "$-1");
     clients[0].wait_for("TTL lock", ":99");
+}
+
+#[test]
+fn spares_outlive_the_three_first_voters() {
+    let mut cluster = Cluster::format(3);
+    let pool = Vec::from_iter((0..5).map(|id| format!("{id}@{}", cluster.raft(id))));
+    cluster.flags = vec![format!("--pool={}", pool.join(",")), "--replace-after-ms=3000".into()];
+    let mut nodes = Vec::from_iter((0..5).map(|id| Some(cluster.start(id, 60_000))));
+    let mut client = cluster.connect(4);
+    assert_eq!(client.call("INCR n"), ":1");
+    let leader = client.leader().unwrap_or(0);
+    for turn in 0..3 {
+        let id = (leader + turn) % 3;
+        nodes[id] = None;
+        // No spare is left for the third.
+        if turn < 2 {
+            let is_replaced = |ids: &str| ids.len() == 5 && !ids.contains(&id.to_string());
+            wait_for("a spare to replace the voter", TIMEOUT, || {
+                let info = client.call("INFO");
+                let voters = info.lines().find_map(|line| line.strip_prefix("voters:"));
+                Ok(voters.is_some_and(is_replaced).then_some(()))
+            })
+            .unwrap();
+        }
+        assert_eq!(client.call("INCR n"), format!(":{}", turn + 2));
+    }
 }
 
 #[test]

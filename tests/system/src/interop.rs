@@ -19,6 +19,7 @@ mod reassignment;
 mod security;
 mod slow_link;
 mod snapshots;
+mod spares;
 mod target;
 mod tools;
 mod voters;
@@ -69,6 +70,8 @@ pub(crate) enum Options {
     Security(security::Options),
     /// Snapshot transfers between Java and Quorate nodes, in both directions.
     Snapshots(snapshots::Options),
+    /// Spares replace dead voters under a broker, and a Java voter leads in the middle of a swap.
+    Spares,
     /// A reassignment target in a log and a snapshot for Java, and its end under a Java leader.
     Target(target::Options),
     /// Voter changes of each implementation under a leader of the other.
@@ -94,6 +97,7 @@ pub(crate) fn cases(options: Options) -> Vec<Case> {
         Options::Lead(options) => lead::cases(&options),
         Options::Security(options) => security::cases(&options),
         Options::Snapshots(options) => snapshots::cases(&options),
+        Options::Spares => spares::cases(),
         Options::Target(options) => target::cases(&options),
         Options::Voters(options) => voters::cases(&options),
         Options::SlowLink(options) => slow_link::cases(&options),

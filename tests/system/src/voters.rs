@@ -5,12 +5,14 @@
 //! - `replace`: three voters for three others, with the command and the leader killed half way, and
 //!   cancelled half way back;
 //! - `disks`: each disk is replaced as soon as the previous node is ready;
+//! - `spares`: the leader replaces dead voters by itself;
 //! - `transfer`: the leadership goes to chosen voters.
 //!
 //! No acknowledged record may be missing in the end, and no leader may change but one that is removed, killed or told to.
 
 mod disks;
 mod leaders;
+pub(crate) mod spares;
 pub(crate) mod transfer;
 
 use std::path::PathBuf;
@@ -54,6 +56,12 @@ pub(crate) enum Options {
         #[arg(long, default_value_t = 1)]
         rounds: u32,
     },
+    /// Kills voters and zones of a quorum with spares, and restarts its nodes.
+    Spares {
+        /// Only kill the three first voters.
+        #[arg(long)]
+        quick: bool,
+    },
     /// Transfers the leadership under load.
     Transfer {
         /// The number of transfers: half among three voters, half among five.
@@ -74,6 +82,7 @@ pub(crate) fn cases(options: &Options) -> Vec<Case> {
         Options::Disks { rounds, library } => return vec![disks::case(rounds, library)],
         Options::Join { rounds } => ("join", rounds, |stage, _| join(stage)),
         Options::Replace { rounds } => ("replace", rounds, |stage, _| replace(stage)),
+        Options::Spares { quick } => return spares::cases(quick),
         Options::Transfer { rounds } => return transfer::cases(rounds),
     };
     vec![Case::new(format!("voters::{name}"), move |stage| {

@@ -131,7 +131,13 @@ impl VoterChange {
                 .notes
                 .push(format!("node {id} is the leader and will resign after the change"));
         }
-        if description.is_live(voter) {
+        let pool = quorum.survey.voter_pool(description.partition.leader_id);
+        if pool.is_some_and(|pool| pool.members.iter().any(|it| it.node_id == id)) {
+            proposal.notes.push(format!(
+                "node {id} stays in the voter pool, so the leader can add it again: to prevent \
+                 that, take it out of the pool on every node"
+            ));
+        } else if description.is_live(voter) {
             proposal.notes.push(match quorum.view(id) {
                 Some(_) => format!(
                     "node {id} will remain an observer until you run `quorate quorum add {id}`"

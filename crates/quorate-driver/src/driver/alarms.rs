@@ -12,6 +12,7 @@ use quorate_storage::StoreWrite;
 use super::Replies;
 use super::logging::TARGET;
 use super::snapshots::SnapshotState;
+use super::spares::PoolStatus;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The time between two log lines about the same thing.
@@ -51,6 +52,7 @@ pub(super) struct Alarms {
     pub(super) rival: Option<String>,
     /// The message of the alarm `state-diverged`.
     pub(super) divergence: Option<String>,
+    pub(super) pool: PoolStatus,
 }
 
 impl Alarms {
@@ -76,6 +78,7 @@ impl Alarms {
         });
         let mut alarms = replica.alarms(now);
         alarms.retain(|alarm| !(is_harmless && alarm.kind == AlarmKind::EmptyLogVote));
+        alarms.extend_from_slice(&self.pool.alarms);
         let node = replica.id();
         let failing = self.snapshot_error().map(|reason| {
             format!(
@@ -173,7 +176,12 @@ impl Alarms {
     }
 
     pub(super) fn diagnostics(&self, now: Instant, replica: &Replica) -> Option<Bytes> {
-        quorate_rpc::diagnostics::encode(self.active(now, replica), self.leaders.clone())
+        let mut encoded =
+            quorate_rpc::diagnostics::encode(self.active(now, replica), self.leaders.clone())?;
+        if let Some(pool) = &self.pool.description {
+            quorate_rpc::diagnostics::add_pool(&mut encoded, pool.clone());
+        }
+        Some(encoded)
     }
 }
 

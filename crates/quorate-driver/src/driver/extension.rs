@@ -43,6 +43,7 @@ impl<R: Replies> Driver<R> {
                 self.on_remote_transfer(now, id, to, timeout);
             }
             ExtensionRequest::DescribeApply => self.on_describe_apply(now, id),
+            ExtensionRequest::CheckFitness => self.on_check_fitness(now, id),
             _ => {
                 let error = ErrorCode::UNSUPPORTED_VERSION;
                 let response = ExtensionResponse::rejection(request.api(), error);
@@ -61,6 +62,9 @@ impl<R: Replies> Driver<R> {
     ) {
         self.on_read_index_response(now, id, &response);
         self.on_transfer_response(now, id, &response);
+        if let Some(spares) = &mut self.spares {
+            spares.on_checked(now, id, &response);
+        }
         self.lag.on_response(id, response);
     }
 

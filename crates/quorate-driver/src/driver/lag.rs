@@ -136,6 +136,11 @@ impl Lag {
         }
     }
 
+    /// Whether a DescribeApply request is in flight.
+    pub(super) fn is_calling(&self) -> bool {
+        self.search.call.is_some()
+    }
+
     fn observe_leadership(&mut self, now: Instant, epoch: Option<Epoch>) {
         if self.leading.map(|(led, _)| led) != epoch {
             (self.leading, self.has_kept_up) = (epoch.map(|epoch| (epoch, now)), false);
@@ -236,14 +241,21 @@ impl<R: Replies> Driver<R> {
     }
 
     pub(super) fn on_describe_apply(&mut self, now: Instant, id: ReplyId) {
+        self.lag.handovers.renew(now);
+        let response = self.describe_apply(now);
+        self.actions.extension_responses.push((id, ExtensionResponse::DescribeApply(Ok(response))));
+    }
+
+    pub(super) fn describe_apply(&self, now: Instant) -> DescribeApplyResponse {
         let ApplyActivity { task_age, has_replay_failed, .. } = self.lag.activity;
         let mut response = DescribeApplyResponse::default();
         (response.node_id, response.applied_offset) = (self.replica.id().0, self.reads.applied.0);
         response.task_age_ms = i64::try_from(task_age.as_millis()).unwrap_or(i64::MAX);
-        response.recent_handovers = self.lag.handovers.renew(now).cast_signed();
+        let Handovers { count, until, .. } = self.lag.handovers;
+        response.recent_handovers = if now < until { count.cast_signed() } else { 0 };
         response.can_lead = self.lag.campaigns
             && !(has_replay_failed || self.is_leaving() || self.replica.is_under_repair());
-        self.actions.extension_responses.push((id, ExtensionResponse::DescribeApply(Ok(response))));
+        response
     }
 
     pub(super) fn run_lag(&mut self, now: Instant) {
@@ -313,7 +325,7 @@ impl<R: Replies> Driver<R> {
         self.transfer_for_lag(now, to, self.lag.limit);
     }
 
-    fn is_leaving(&self) -> bool {
+    pub(super) fn is_leaving(&self) -> bool {
         self.stopping.is_some() || self.handover.is_shutdown_requested()
     }
 }

@@ -30,6 +30,9 @@ impl<R: Replies> Driver<R> {
             Request::FetchSnapshot(fetch) => !self.replica.voters().contains(&fetch.replica),
             _ => false,
         };
+        if let Some(spares) = &mut self.spares {
+            spares.on_request(now, &request);
+        }
         let is_catching_up = self.track_fetcher(now, &request);
         let mark = R::mark(&reply).filter(|mark| self.limits.pipelining || *mark != Mark::Offer);
         if mark != Some(Mark::Acknowledgement) {
@@ -96,6 +99,9 @@ impl<R: Replies> Driver<R> {
         let Some(PendingRequest { reply, is_observer, is_catching_up, .. }) =
             self.requests.remove(&id)
         else {
+            if let Some(spares) = &mut self.spares {
+                spares.on_response(id, &response);
+            }
             return self.respond_to_service(id, &response);
         };
         let immediate = match is_observer {

@@ -40,6 +40,8 @@ enum Origin {
     Remote(ReplyId),
     /// This leader's state machine lags.
     Lag,
+    /// This leader is outside the preferred zone.
+    Zone,
 }
 
 enum Stage {
@@ -69,6 +71,10 @@ enum Stage {
 pub(super) struct Transfers(Vec<Transfer>);
 
 impl Transfers {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Whether this replica is carrying out a transfer.
     pub(super) fn is_leading_one(&self) -> bool {
         self.0.iter().any(|transfer| matches!(transfer.stage, Stage::Leading { .. }))
@@ -103,6 +109,10 @@ impl<R: Replies> Driver<R> {
 
     pub(super) fn transfer_for_lag(&mut self, now: Instant, to: NodeId, timeout: Duration) {
         self.queue_transfer(now, Origin::Lag, to, timeout);
+    }
+
+    pub(super) fn transfer_for_zone(&mut self, now: Instant, to: NodeId, timeout: Duration) {
+        self.queue_transfer(now, Origin::Zone, to, timeout);
     }
 
     fn queue_transfer(&mut self, now: Instant, origin: Origin, to: NodeId, timeout: Duration) {
@@ -255,8 +265,8 @@ impl<R: Replies> Driver<R> {
                 let response = ExtensionResponse::TransferLeader(outcome);
                 self.actions.extension_responses.push((id, response));
             }
-            // The search for a successor continues for as long as this replica leads and lags.
-            Origin::Lag => {}
+            // These try again for as long as this replica leads and their reason lasts.
+            Origin::Lag | Origin::Zone => {}
         }
     }
 

@@ -18,7 +18,7 @@ use super::join::{Membership, become_voter, must_join};
 use super::link::Link;
 use super::replicated::Inner;
 use super::sender::Sender;
-use super::{App, FormatError, LISTENER, Replicated, StartError, initial_state};
+use super::{App, FormatError, LISTENER, Replicated, StartError, VoterPool, initial_state};
 use crate::readiness::Readiness;
 use crate::{Node, NodeConfig};
 
@@ -36,6 +36,7 @@ pub struct Builder<A> {
     advertise: Option<String>,
     peers: Vec<String>,
     membership: Option<Membership>,
+    pool: Option<VoterPool>,
     timeout: Duration,
     snapshot_bytes: Option<u64>,
     max_sessions: u32,
@@ -60,6 +61,7 @@ impl<A: App> Builder<A> {
             advertise: None,
             peers: Vec::new(),
             membership: None,
+            pool: None,
             timeout: Duration::from_secs(10),
             snapshot_bytes: None,
             max_sessions: 10_000,
@@ -107,6 +109,15 @@ impl<A: App> Builder<A> {
         Builder { membership: Some(membership), advertise, ..self }
     }
 
+    /// Lets the leader replace dead voters with the other nodes of a pool. It is off by default.
+    ///
+    /// The members count as [`peers`](Builder::peers), so all of them must run when
+    /// [`create_or_join`](Builder::create_or_join) creates the cluster. That list then names only
+    /// the first voters: no node adds itself, and the leader also replaces lost disks.
+    pub fn voter_pool(self, pool: VoterPool) -> Self {
+        Builder { pool: Some(pool), ..self }
+    }
+
     /// Sets the `host:port` to bind. The default is the advertised address.
     pub fn listen(self, address: impl AsRef<str>) -> Self {
         Builder { listen: Some(address.as_ref().to_owned()), ..self }
@@ -114,7 +125,7 @@ impl<A: App> Builder<A> {
 
     /// Sets the `host:port` at which other nodes reach this one. The default is the listening
     /// address, unless that is absent or `0.0.0.0`; then it is this node's address in the voter
-    /// set.
+    /// set. Its address in the [`voter_pool`](Builder::voter_pool) comes before both.
     pub fn advertise(self, address: impl AsRef<str>) -> Self {
         Builder { advertise: Some(address.as_ref().to_owned()), ..self }
     }
@@ -243,6 +254,8 @@ impl<A: App> Builder<A> {
         if self.max_format == 0 {
             return Err(StartError::Setting("max_format is 0, but formats start at 1".to_owned()));
         }
+        let policy = self.pool.as_ref().map(VoterPool::policy).transpose()?;
+        self.peers.extend(self.pool.iter().flat_map(VoterPool::addresses));
         if let Some(membership) = &self.membership {
             membership.prepare(&self.dir, &self.peers, &self.connector, self.timeout)?;
             self.peers.extend(membership.voters.iter().map(|(_, address)| address.clone()));
@@ -280,6 +293,7 @@ impl<A: App> Builder<A> {
         let mut builder = Node::builder(directory, config).connector(self.connector.clone());
         builder.limits.scales_snapshot_interval = is_scaled;
         builder.limits.pipelining = self.pipelining;
+        builder = builder.voter_policy(policy);
         if let Some(security) = self.security {
             builder = builder.listener_security(ListenerName::new(LISTENER), security);
         }
@@ -298,7 +312,7 @@ impl<A: App> Builder<A> {
                 .with_connector(self.connector);
         let must_join = must_join(&self.dir);
         let is_listed = self.membership.as_ref().is_some_and(|it| it.address().is_some());
-        if let Some(address) = advertised.filter(|_| is_listed) {
+        if let Some(address) = advertised.filter(|_| is_listed && self.pool.is_none()) {
             readiness.must_join = Some(must_join.clone());
             node.runtime.spawn(become_voter(
                 self.dir,
@@ -346,7 +360,8 @@ impl<A: App> Builder<A> {
         let (node, name) = (directory.node(), ListenerName::new(LISTENER));
         let voters = directory.voters().cloned().unwrap_or_default();
         let listen = self.listen.as_deref().map(parse_address).transpose()?;
-        let advertise = self.advertise.as_deref().map(parse_address).transpose()?;
+        let in_pool = self.pool.as_ref().and_then(|pool| pool.address(node));
+        let advertise = self.advertise.as_deref().or(in_pool).map(parse_address).transpose()?;
         let advertise = advertise
             .or_else(|| listen.clone().filter(is_reachable))
             .or_else(|| voters.endpoint(node, &name).cloned())
@@ -380,11 +395,15 @@ impl<A: App> Builder<A> {
         config.snapshots.bytes_between = self.interval_bytes();
         config.retention.bytes = Some(self.interval_bytes());
         self.configure.drain(..).for_each(|change| change(&mut config));
+        if self.pool.is_some() && !config.core.static_voters.is_empty() {
+            let problem = "a voter pool needs a dynamic quorum; leave `static_voters` empty";
+            return Err(StartError::Setting(problem.to_owned()));
+        }
         Ok(config)
     }
 }
 
-fn is_reachable(endpoint: &Endpoint) -> bool {
+pub(super) fn is_reachable(endpoint: &Endpoint) -> bool {
     endpoint.port != 0 && !endpoint.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
 }
 

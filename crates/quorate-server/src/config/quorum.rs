@@ -8,28 +8,33 @@ use super::listeners::{is_wildcard, split_host_port};
 use super::properties::Properties;
 use crate::Error;
 
-const VOTERS: &str = "controller.quorum.voters";
-const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
+pub(super) const VOTERS: &str = "controller.quorum.voters";
+pub(super) const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 
 /// The static voters, each as id and endpoint, in the order of the file.
 pub(crate) fn static_voters(properties: &Properties) -> Result<Vec<(NodeId, Endpoint)>, Error> {
-    properties.check_resolved(VOTERS)?;
+    nodes(properties, VOTERS)
+}
+
+/// Reads a list of `ID@HOST:PORT`.
+pub(super) fn nodes(properties: &Properties, key: &str) -> Result<Vec<(NodeId, Endpoint)>, Error> {
+    properties.check_resolved(key)?;
     let mut voters: Vec<(NodeId, Endpoint)> = Vec::new();
-    for entry in properties.list(VOTERS) {
+    for entry in properties.list(key) {
         let (id, endpoint) = parse_voter(entry).ok_or_else(|| {
             properties
-                .bad(VOTERS, format!("has the entry {entry}, which is not ID@HOST:PORT"))
+                .bad(key, format!("has the entry {entry}, which is not ID@HOST:PORT"))
                 .next("for example 1@controller1.example.com:9093")
         })?;
         if is_wildcard(&endpoint.host) {
             let what = format!("has the host {}, which is not routable", endpoint.host);
             return Err(properties
-                .bad(VOTERS, what)
+                .bad(key, what)
                 .next("use a host name or address that the other nodes can reach"));
         }
         if voters.iter().any(|(other, _)| *other == id) {
             return Err(properties
-                .bad(VOTERS, format!("names node {id} twice"))
+                .bad(key, format!("names node {id} twice"))
                 .next("remove one of the entries"));
         }
         voters.push((id, endpoint));

@@ -128,7 +128,7 @@ fn effective<'a>(get: impl Fn(&str) -> Option<&'a str>) -> BTreeMap<&'static str
             _ => (keys[0], normalize(key, text)),
         }
     };
-    ControllerConfig::keys().chain(ELECTIONS).map(value).collect()
+    ControllerConfig::keys().chain(ELECTIONS).chain(super::pool::KEYS).map(value).collect()
 }
 
 fn synonyms(key: &'static str) -> Vec<&'static str> {

@@ -1,3 +1,4 @@
+mod pool;
 mod security;
 mod shared;
 mod table;

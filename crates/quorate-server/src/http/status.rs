@@ -4,7 +4,7 @@ use quorate_admin::{Finding, Severity};
 use quorate_controller::{BrokerOverview, Overview};
 use quorate_core::Endpoint;
 use quorate_node::{Election, NodeStatistics};
-use quorate_wire::message::DescribedPlan;
+use quorate_wire::message::{DescribedPlan, DescribedPool};
 use serde_json::{Map, Value, json};
 
 use super::sample::{LagPoint, MAX_VOTERS, Sample, millis};
@@ -41,6 +41,7 @@ pub(super) fn render(sample: &Sample) -> Value {
         "appliedOffset": node.map(|node| node.applied.0),
         "findings": sample.findings.iter().chain(&sample.cluster_findings).map(finding).collect::<Value>(),
         "voters": node.map(|node| voters(sample, node)).unwrap_or_default(),
+        "pool": view.and_then(|view| view.diagnostics()?.pool).as_ref().map(pool_as_json),
         "counts": overview.filter(|it| !it.statistics.has_failed).map(counts),
         "brokers": brokers.collect::<Value>(),
         "offlinePartitions": offline.collect::<Value>(),
@@ -171,6 +172,19 @@ pub fn plan_as_json(plan: &DescribedPlan) -> Value {
         "doneBytes": plan.done_bytes,
         "moves": moves.collect::<Value>(),
         "waits": waits.collect::<Value>(),
+    })
+}
+
+/// The form of a voter pool in `/status` and in `quorate quorum describe --json`.
+pub fn pool_as_json(pool: &DescribedPool) -> Value {
+    let members = pool.members.iter().map(|it| {
+        json!({ "id": it.node_id, "zone": it.zone, "voter": it.is_voter, "problem": it.problem })
+    });
+    json!({
+        "count": pool.count,
+        "replaceAfterMs": pool.replace_after_ms,
+        "members": members.collect::<Value>(),
+        "nextStep": pool.next_step,
     })
 }
 

@@ -34,7 +34,7 @@ impl<W: Workload> World<'_, W> {
     }
 
     pub(super) fn act(&mut self, action: Action) {
-        if action.as_start_script().is_some() {
+        if action.as_start_script().is_some() || action.as_pool().is_some() {
             return;
         }
         if action.as_procedure().is_some() {

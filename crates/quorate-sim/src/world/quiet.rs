@@ -71,7 +71,9 @@ impl<W: Workload> World<'_, W> {
         let Some(quiet) = &self.quiet else { return };
         // An operator's step can stop nodes, so the time counts from the last one.
         let last_step = self.operator.as_ref().map_or(0, |operator| operator.since);
-        let deadline = self.plan.deadline() + last_step.saturating_sub(self.plan.quiet_at);
+        let deadline = self.plan.deadline()
+            + self.settling_time()
+            + last_step.saturating_sub(self.plan.quiet_at);
         if let Some((since, roles, events)) = quiet.well {
             let last = self.history.roles.last().filter(|_| self.history.roles.len() != roles);
             let change = last.map(|last| format!("a role changes at rest: {last:?}"));
@@ -158,7 +160,7 @@ impl<W: Workload> World<'_, W> {
         if let Some(why) = self.unsettled(leader).or_else(|| self.unsettled_service()) {
             return Some(why);
         }
-        if let Some(why) = self.unsettled_calls(&running) {
+        if let Some(why) = self.unsettled_calls(&running).or_else(|| self.unsettled_pool(leader)) {
             return Some(why);
         }
         let quiet = self.quiet.as_ref()?;

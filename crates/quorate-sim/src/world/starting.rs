@@ -278,6 +278,7 @@ impl<W: Workload> World<'_, W> {
         (config.limits, config.records_steps) = (self.tuning.limits, true);
         config.limits.pipelining = self.tuning.pipelines(node, self.machines[node].boot);
         (config.loss, config.is_retired) = (loss, store.is_retired());
+        config.voter_policy = self.voter_policy(node);
         let wall_ms = self.machines[node].clock.wall_ms(self.now);
         let start = Driver::start(config, recovered.clone(), store.reader(), wall_ms);
         let (driver, apply_queue) = match start {

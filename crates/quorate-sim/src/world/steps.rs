@@ -31,6 +31,9 @@ impl<W: Workload> World<'_, W> {
             self.facts.step += 1;
             self.record(node, process, &step);
             self.observe(&Seen::Stepped { node, step: &step });
+            if let (Some(Input::Request { request, .. }), None) = (&step.input, &reply) {
+                self.check_own_change(node, request);
+            }
             self.check_writes(node, &step);
             for event in &step.output.events {
                 self.check_event(node, event);

@@ -128,6 +128,10 @@ pub struct ReplicaDiagnostics {
     #[doc(hidden)]
     #[wire(tag = 1)]
     pub settings: Option<SharedSettings>,
+    /// The voter pool, if this node leads and has one.
+    #[doc(hidden)]
+    #[wire(tag = 2)]
+    pub pool: Option<super::DescribedPool>,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,

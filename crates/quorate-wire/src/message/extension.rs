@@ -191,6 +191,9 @@ pub struct ProbePeersResponse {
 pub struct DescribeApplyRequest {
     /// The expected cluster id; null skips the check.
     pub cluster_id: Option<String>,
+    /// Whether this is a routine check of a voter pool, rather than a sign that the leader lags.
+    #[wire(tag = 0)]
+    pub is_fitness_check: bool,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
@@ -213,6 +216,15 @@ pub struct DescribeApplyResponse {
     pub recent_handovers: i8,
     /// False if the node never campaigns, is under repair, cannot replay the log or is stopping.
     pub can_lead: bool,
+    /// In a fitness check: the node's directory.
+    #[wire(tag = 0)]
+    pub directory_id: crate::Uuid,
+    /// In a fitness check: a hash of the node's voter pool settings, or 0 if it has none.
+    #[wire(tag = 1)]
+    pub pool_fingerprint: i64,
+    /// In a fitness check: whether the node is under repair.
+    #[wire(tag = 2)]
+    pub is_under_repair: bool,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,

@@ -33,12 +33,13 @@ broker. The broker uses port 9092 if it is free. The active controller appends 2
 per second, which brokers ignore. Each node serves a status page and metrics on a free port of
 127.0.0.1, at the URLs in the output.
 
-On a terminal, shows a live table: press 1, 2 or 3 to kill (SIGKILL) or restart that node, and q
+On a terminal, shows a live table: press a node's id to kill (SIGKILL) or restart it, and q
 to quit. Otherwise, prints a line every second and at each leader change.
 
 Examples:
   quorate dev
   quorate dev --dir ./quorum    # keep the data for the next run
+  quorate dev --spares 2        # kill a voter, and watch a spare replace it
   quorate dev --json | jq .leaderId
 
 To inspect the running quorum, use an address from the output:
@@ -54,6 +55,11 @@ pub(crate) struct Args {
     /// Print one JSON object per line, even on a terminal.
     #[arg(long)]
     json: bool,
+    /// Also run this many spares. One replaces a voter that has been down for five seconds.
+    ///
+    /// A directory keeps its spares for later runs.
+    #[arg(long, value_name = "COUNT", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..=6))]
+    spares: u8,
 }
 
 /// How often the nodes are asked.
@@ -67,7 +73,7 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
         Some(dir) => dir.as_path(),
         None => temporary.insert(temporary_dir()?).path(),
     };
-    let mut cluster = Cluster::prepare(dir)?;
+    let mut cluster = Cluster::prepare(dir, args.spares.into())?;
     let first = cluster.first_line();
     say(out, if args.json { &first.json } else { &first.text })?;
     // The children die with the thread that starts them: all of this happens on the main thread.

@@ -264,3 +264,17 @@ fn dev_has_a_leader_goes_on_in_its_directory_and_leaves_no_orphans() {
     assert_eq!(second.end(End::Terminate).unwrap().code(), Some(0));
     assert_eq!(nodes_in(&dir), []);
 }
+
+#[test]
+fn dev_runs_spares_and_its_directory_keeps_them() {
+    let dir = tempfile::tempdir().expect("a directory");
+    for flag in ["--spares=2", "--spares=0"] {
+        let mut command = Command::new(BINARY);
+        command.args(["dev", flag, "--dir"]).arg(dir.path()).stdin(Stdio::null());
+        let mut dev = Process::spawn("quorate dev", command.stdout(Stdio::piped())).unwrap();
+        let (lines, start) = (dev.stdout_lines().unwrap(), Instant::now());
+        let mut in_time = lines.iter().take_while(|_| start.elapsed() < TIMEOUT);
+        assert!(in_time.any(|it| it.contains("=leader(") && it.matches("=spare(").count() == 2));
+        assert_eq!(dev.end(End::Terminate).unwrap().code(), Some(0));
+    }
+}

@@ -45,7 +45,12 @@
  * @property {number} running
  * @property {{count: number, example: string}[]} waits
  *
+ * @typedef {object} Pool
+ * @property {{id: number, zone: string | null, voter: boolean, problem: string | null}[]} members
+ * @property {string | null} nextStep
+ *
  * @typedef {object} Status
+ * @property {Pool | null} pool
  * @property {Plan | null} plan
  * @property {number} nodeId
  * @property {string} version
@@ -241,6 +246,20 @@ function barCell(value, max) {
 }
 
 /** @param {Status} status */
+function renderPool({ pool }) {
+  byId("pool").hidden = !pool;
+  if (!pool) return;
+  setText("pool-step", pool.nextStep ?? "no change is needed");
+  const spares = pool.members.filter((member) => !member.voter);
+  const rows = spares.map(({ id, zone, problem }) => [
+    element("td", String(id)),
+    textCell(zone),
+    badgeCell(problem ?? "fit", problem ? "warning" : "good"),
+  ]);
+  setRows("spares", rows, "Every node of the pool is a voter.");
+}
+
+/** @param {Status} status */
 function renderPlan({ plan }) {
   byId("plan").hidden = !plan;
   if (!plan) return;
@@ -400,6 +419,7 @@ function render(status) {
   renderVoters(status);
   renderChart(status);
   renderMetadata(status);
+  renderPool(status);
   renderPlan(status);
   renderElections(status);
 }

@@ -1,4 +1,4 @@
-//! Three nodes: their directories, ports and processes.
+//! The nodes: their directories, ports and processes.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -21,6 +21,8 @@ use crate::failure::{Exit, Failure};
 
 /// How many voters there are.
 pub(super) const NODES: usize = 3;
+/// The silence after which a spare replaces a voter.
+const REPLACE_AFTER_MS: u32 = 5000;
 /// The release whose features a new quorum gets: the oldest that a broker may run.
 const RELEASE: &str = "4.0";
 /// Kafka's usual port, which the broker gets if it is free.
@@ -36,7 +38,7 @@ const FILE: &str = "quorum.json";
 /// Keeps a second `quorate dev` out of the directory, even while all nodes are down.
 const LOCK_FILE: &str = "dev.lock";
 
-/// Three nodes in one directory.
+/// Three voters and their spares in one directory.
 pub(super) struct Cluster {
     dir: PathBuf,
     /// The nodes, by id from 1.
@@ -70,6 +72,7 @@ pub(super) struct FirstLine {
 #[serde(rename_all = "camelCase")]
 struct Quorum {
     cluster_id: String,
+    /// The ports of the first voters, and then of the spares.
     ports: Vec<u16>,
     directory_ids: Vec<String>,
     /// Missing in older files.
@@ -83,7 +86,7 @@ struct Quorum {
 
 impl Cluster {
     /// Makes and formats the directory, or takes up one that was made before.
-    pub(super) fn prepare(dir: &Path) -> Result<Cluster, Failure> {
+    pub(super) fn prepare(dir: &Path, spares: usize) -> Result<Cluster, Failure> {
         let cannot = |what: &str, error: io::Error| {
             Failure::new(format!("{}: cannot {what}: {error}", dir.display()))
                 .next("specify a writable directory with --dir")
@@ -110,6 +113,7 @@ impl Cluster {
                 .next("stop that `quorate dev`, or specify another directory with --dir"));
         };
         let mut quorum = Quorum::load_or_make(&dir)?;
+        quorum.add_spares(spares)?;
         quorum.choose_http_ports(&dir)?;
         // Older quorums have an unescaped `log.dirs`, which can name another directory. Their data
         // is there, so they keep that spelling.
@@ -128,6 +132,14 @@ impl Cluster {
         let voters = voters.join(",");
         let servers: Vec<String> =
             quorum.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+        let pool = Vec::from_iter((1..).zip(&servers).map(|(id, at)| format!("{id}@{at}")));
+        let pool = match pool.len() {
+            NODES => String::new(),
+            _ => format!(
+                "quorate.voters.pool={}\nquorate.voters.replace.after.ms={REPLACE_AFTER_MS}\n",
+                pool.join(",")
+            ),
+        };
         let mut nodes = Vec::new();
         for ((id, port), http_port) in (1..).zip(&quorum.ports).zip(&quorum.http_ports) {
             let home = dir.join(format!("node{id}"));
@@ -136,14 +148,16 @@ impl Cluster {
             let text = format!(
                 "process.roles=controller\nnode.id={id}\ncontroller.listener.names=CONTROLLER\n\
                  listeners=CONTROLLER://127.0.0.1:{port}\ncontroller.quorum.bootstrap.servers={}\n\
-                 log.dirs={}\nquorate.http.listener=127.0.0.1:{http_port}\n",
+                 log.dirs={}\nquorate.http.listener=127.0.0.1:{http_port}\n{pool}",
                 servers.join(","),
                 spell(&home.join("data"))
             );
             fs::write(&config, text).map_err(|error| cannot("write to the directory", error))?;
+            let is_spare = nodes.len() >= NODES;
             let options = format::Options {
                 cluster: quorum.cluster_id.clone(),
-                initial_controllers: Some(voters.clone()),
+                initial_controllers: (!is_spare).then(|| voters.clone()),
+                no_initial_controllers: is_spare,
                 release: Some(release.clone()),
                 ignore_formatted: true,
                 ..format::Options::default()
@@ -184,7 +198,8 @@ impl Cluster {
         });
         FirstLine {
             text: format!(
-                "quorate dev: three voters at {}, in {}",
+                "quorate dev: three voters{} at {}, in {}",
+                if self.nodes.len() > NODES { " and their spares" } else { "" },
                 endpoints.join(","),
                 self.dir.display()
             ),
@@ -301,16 +316,26 @@ impl Node {
 }
 
 impl Quorum {
+    /// Adds ports until there are this many spares. None is dropped, because it may be a voter.
+    fn add_spares(&mut self, spares: usize) -> Result<(), Failure> {
+        let mut offered = free_ports(NODES + spares + 1)?;
+        offered.retain(|port| !self.ports.contains(port) && self.broker_port != Some(*port));
+        offered.truncate((NODES + spares).saturating_sub(self.ports.len()));
+        self.ports.extend(offered);
+        Ok(())
+    }
+
     /// Keeps the HTTP ports of the last run if they are still free, and otherwise picks new ones.
     fn choose_http_ports(&mut self, dir: &Path) -> Result<(), Failure> {
         let is_free = |port: &u16| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
-        if self.http_ports.len() == NODES && self.http_ports.iter().all(is_free) {
+        let nodes = self.ports.len();
+        if self.http_ports.len() == nodes && self.http_ports.iter().all(is_free) {
             return Ok(());
         }
         // The other ports are not bound yet, so the system may offer them again.
         let is_unused = |port: &u16| !self.ports.contains(port) && self.broker_port != Some(*port);
-        let offered = free_ports(2 * NODES + 1)?;
-        self.http_ports = offered.into_iter().filter(is_unused).take(NODES).collect();
+        let offered = free_ports(2 * nodes + 1)?;
+        self.http_ports = offered.into_iter().filter(is_unused).take(nodes).collect();
         self.save(dir)
     }
 
@@ -330,7 +355,7 @@ impl Quorum {
             Ok(text) => serde_json::from_slice(&text)
                 .ok()
                 .filter(|quorum: &Quorum| {
-                    quorum.ports.len() == NODES && quorum.directory_ids.len() == NODES
+                    (NODES..=9).contains(&quorum.ports.len()) && quorum.directory_ids.len() == NODES
                 })
                 .ok_or_else(|| {
                     Failure::new(format!("{name} is not a valid `quorate dev` state file"))
@@ -396,7 +421,7 @@ mod tests {
         fs::create_dir(&dir).unwrap();
         let quorum = Quorum { release: None, ..Quorum::load_or_make(&dir).unwrap() };
         fs::write(dir.join(FILE), serde_json::to_vec(&quorum).unwrap()).unwrap();
-        let cluster = Cluster::prepare(&dir).unwrap();
+        let cluster = Cluster::prepare(&dir, 0).unwrap();
         let config = fs::read_to_string(&cluster.nodes[0].config).unwrap();
         assert!(config.contains(&format!("log.dirs={}/node1/data\n", dir.display())), "{config}");
     }

@@ -49,9 +49,9 @@ impl Screen {
                 KeyCode::Char('c') if key.modifiers.contains(KeyModifiers::CONTROL) => {
                     return Ok(Some(Key::Quit));
                 }
-                KeyCode::Char('1') => return Ok(Some(Key::Node(0))),
-                KeyCode::Char('2') => return Ok(Some(Key::Node(1))),
-                KeyCode::Char('3') => return Ok(Some(Key::Node(2))),
+                KeyCode::Char(id @ '1'..='9') => {
+                    return Ok(Some(Key::Node(id as usize - '1' as usize)));
+                }
                 _ => {}
             }
         }

@@ -1,4 +1,4 @@
-//! What the three nodes say at one moment.
+//! What the nodes say at one moment.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, NODES};
 use crate::counts::Counts;
 
 /// How long a node may take to answer.
@@ -56,6 +56,9 @@ pub(super) struct Row {
     pub(super) ended: Option<String>,
     /// The size of its committed metadata, if it responds.
     pub(super) counts: Option<Counts>,
+    /// A leader's next step for its voter pool.
+    #[serde(skip)]
+    pub(super) next_step: Option<String>,
 }
 
 /// A snapshot as `--json` prints it.
@@ -100,6 +103,9 @@ impl Observer {
                 && let Some(row) = rows.get_mut(index)
             {
                 row.fill(&view);
+                if cluster.nodes.len() > NODES && !view.is_voter && row.role != "leader" {
+                    "spare".clone_into(&mut row.role);
+                }
                 row.counts = Counts::read(&cluster.nodes[index].counts_file);
             }
         }
@@ -147,6 +153,7 @@ impl Row {
     fn fill(&mut self, view: &DescribeReplicaResponse) {
         let known = |number: i64| (number >= 0).then_some(number);
         self.role.clone_from(&view.role);
+        self.next_step = view.diagnostics().and_then(|it| it.pool?.next_step);
         self.epoch = Some(view.epoch);
         self.leader_id = (view.leader_id >= 0).then_some(view.leader_id);
         self.log_end_offset = known(view.log_end_offset);

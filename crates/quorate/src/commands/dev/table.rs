@@ -1,5 +1,6 @@
 //! The text of the live table.
 
+use super::cluster::NODES;
 use super::snapshot::{Row, Snapshot};
 
 const MAX_WIDTH: usize = 80;
@@ -20,16 +21,18 @@ pub(super) fn lines(snapshot: &Snapshot, width: usize) -> Vec<String> {
         )
     });
     let header = numbers(["epoch", "log end", "committed", "lag", "brokers", "partitions"]);
+    let spares = if snapshot.nodes.len() > NODES { " and their spares" } else { "" };
     let mut lines = vec![
-        "quorate dev: three controllers on 127.0.0.1".to_owned(),
+        format!("quorate dev: three controllers{spares} on 127.0.0.1"),
         format!("{state}   (last election: {last:.1} s, longest failover: {longest:.1} s)"),
         counts.unwrap_or_default(),
         String::new(),
         format!("node  port   role        {header}"),
     ];
     lines.extend(snapshot.nodes.iter().map(line));
-    lines.push(String::new());
-    lines.push("1, 2, 3: kill -9 that node, or start it again   q: quit".to_owned());
+    lines.push(snapshot.nodes.iter().find_map(|row| row.next_step.clone()).unwrap_or_default());
+    let ids = quorate_admin::join_ids(snapshot.nodes.iter().map(|row| row.node_id));
+    lines.push(format!("{ids}: kill -9 that node, or start it again   q: quit"));
     // A node's exit message can hold any text. Each printable ASCII character takes one column.
     let printable = |c: char| if c == ' ' || c.is_ascii_graphic() { c } else { '?' };
     let width = width.min(MAX_WIDTH);

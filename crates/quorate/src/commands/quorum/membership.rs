@@ -4,7 +4,7 @@ use std::io::Write;
 
 use quorate_admin::{QuorumDescription, Survey, join_ids};
 use quorate_wire::Uuid;
-use quorate_wire::message::{DescribeReplicaResponse, DescribedVoter};
+use quorate_wire::message::{DescribeReplicaResponse, DescribedPool, DescribedVoter};
 use serde::Serialize;
 
 use super::report::as_text;
@@ -28,6 +28,19 @@ pub(super) struct Membership {
     /// Nodes that were removed, and do not join again by themselves.
     pub(super) removed_observers: Vec<Removed>,
     pub(super) reassignment: Option<Reassignment>,
+    #[serde(serialize_with = "pool_as_json")]
+    pub(super) pool: Option<DescribedPool>,
+}
+
+fn pool_as_json<S: serde::Serializer>(
+    pool: &Option<DescribedPool>,
+    to: S,
+) -> Result<S::Ok, S::Error> {
+    pool.as_ref().map(quorate_server::pool_as_json).serialize(to)
+}
+
+fn is_in(pool: Option<&DescribedPool>, id: i32) -> bool {
+    pool.is_some_and(|pool| pool.members.iter().any(|member| member.node_id == id))
 }
 
 #[derive(Debug, Serialize)]
@@ -78,6 +91,8 @@ impl Membership {
             }
         });
         let removed = survey.views().filter(|(_, view)| !view.is_voter && view.removed_at >= 0);
+        let pool = survey.voter_pool(partition.leader_id);
+        let removed = removed.filter(|(_, view)| !is_in(pool.as_ref(), view.node_id));
         let removed =
             removed.map(|(_, view)| Removed { node_id: view.node_id, removed_at: view.removed_at });
         let changes = leader.and_then(|leader| leader.changes.as_ref());
@@ -94,6 +109,7 @@ impl Membership {
             missing_voters: missing.collect(),
             removed_observers: removed.collect(),
             reassignment,
+            pool,
         }
     }
 
@@ -123,6 +139,9 @@ impl Membership {
             let (id, directory) = (missing.voter_id, missing.directory_id);
             let since = if missing.never_seen { " from this leader" } else { " recently" };
             let cure = match &missing.observes_as {
+                Some(other) if is_in(self.pool.as_ref(), id) => {
+                    format!("; node {id} runs with directory {other}")
+                }
                 Some(other) => format!(
                     "; node {id} runs with directory {other}, which is not a voter: if the old disk is gone, run `quorate quorum remove {id}`, then `add {id}`"
                 ),
@@ -143,6 +162,17 @@ impl Membership {
             let waits = waits_for.as_ref().map(|waits| format!("; waiting: {waits}"));
             let target = join_ids(target_voters.iter().copied());
             line("Reassignment:", format!("to {target}{}", waits.unwrap_or_default()))?;
+        }
+        if let Some(pool) = &self.pool {
+            let ids = join_ids(pool.members.iter().map(|member| member.node_id));
+            let (count, ms) = (pool.count, pool.replace_after_ms);
+            line("VoterPool:", format!("{count} voters among {ids}, replaced after {ms} ms"))?;
+            for spare in pool.members.iter().filter(|member| !member.is_voter) {
+                let zone = spare.zone.as_ref().map(|zone| format!(" in zone {zone}"));
+                let state = spare.problem.as_deref().unwrap_or("is fit");
+                line("Spare:", format!("{}{} {state}", spare.node_id, zone.unwrap_or_default()))?;
+            }
+            line("NextStep:", pool.next_step.as_deref().unwrap_or("none").to_owned())?;
         }
         Ok(())
     }

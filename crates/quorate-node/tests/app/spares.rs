@@ -1,0 +1,54 @@
+//! A voter pool together with `create_or_join`.
+
+use std::time::Duration;
+
+use quorate_node::app::VoterPool;
+
+use crate::fleet::{Fleet, wait_for};
+use crate::{List, list, write};
+
+fn pool(fleet: &Fleet) -> VoterPool {
+    VoterPool::new((1..=4).map(|id| (id, fleet.address(id))))
+}
+
+async fn start(fleet: &mut Fleet, id: i32) {
+    // Only a lost disk can cause a change.
+    let pool = pool(fleet).replace_after(Duration::MAX);
+    fleet.start_with(id, fleet.builder(id, &[1, 2, 3]).voter_pool(pool)).await;
+}
+
+#[tokio::test]
+async fn the_leader_replaces_a_lost_disk_without_the_delay() {
+    let mut fleet = Fleet::new();
+    for id in [4, 1, 2, 3] {
+        start(&mut fleet, id).await;
+    }
+    write(fleet.node(4), "a").await;
+    for id in 1..=4 {
+        wait_for(fleet.node(id), |it| it.is_ready()).await;
+    }
+    fleet.wipe(&[3]).await;
+    start(&mut fleet, 3).await;
+    // After an election both become fit at about the same time, and either can get the place.
+    let voters = wait_for(fleet.node(3), |it| it.is_ready() && it.status.voters.len() == 3).await;
+    assert!(matches!(voters.status.voters[..], [1, 2, 3 | 4]));
+    fleet.stop(&[1]).await;
+    write(fleet.node(3), "b").await;
+    assert_eq!(list(fleet.node(3)).await, ["a", "b"]);
+    fleet.stop(&[2, 3, 4]).await;
+}
+
+#[tokio::test]
+async fn an_invalid_pool_is_refused_before_the_directory_is_created() {
+    let fleet = Fleet::new();
+    for (pool, problem) in [
+        (pool(&fleet).count(4), "the voter count 4 is not an odd number"),
+        (pool(&fleet).zones([(1, "a")]), "the list of zones omits node 2"),
+        (pool(&fleet).leader_zone("x"), "the leader zone \"x\" is not"),
+        (VoterPool::new([(-1, fleet.address(1))]), "the negative node id -1"),
+    ] {
+        let start = fleet.builder(1, &[1, 2, 3]).voter_pool(pool).start(List::default());
+        let error = start.await.unwrap_err().to_string();
+        assert!(error.contains(problem) && !fleet.dir(1).exists(), "{error}");
+    }
+}
