@@ -94,7 +94,8 @@ impl<W: Workload> World<'_, W> {
             return Some("the policies differ".to_owned());
         }
         let (voters, set) = (self.voters(), &self.facts.voters);
-        if voters.len() != self.plan.voters || self.gone(set) > 0 {
+        let has_its_disk = |node: &usize| set.contains(&self.machines[*node].key(*node));
+        if voters.len() != self.plan.voters || !voters.iter().all(has_its_disk) {
             return Some(format!("the voters are {set}"));
         }
         let zone = |node: usize| pool.zone(self.plan, node);
