@@ -19,9 +19,10 @@ use core::time::Duration;
 
 use crate::ids::{Endpoint, NodeId, ReplicaKey};
 use crate::io::Destination;
-use crate::message::{ErrorCode, Request, Unreachable, VoteRequest, VoterAnswer};
+use crate::message::{ErrorCode, Request, Unreachable, VoteRequest, VoteResponse, VoterAnswer};
 use crate::outbox::Context;
 use crate::replica::Replica;
+use crate::role::Role;
 
 /// The state of the search. Servers are indexes into the configured bootstrap servers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
@@ -150,6 +151,25 @@ impl Replica {
             let (found, voters) = (&mut self.discovery.found, self.voters.voters());
             found.retain(|id, _| voters.find(*id).is_some());
             found.insert(voter.id, Found { voter, server, recorded });
+        }
+    }
+
+    /// Follows a leader that a probed server names, if this replica's voter set lacks it. All the
+    /// voters that this replica knows may have been replaced, and it sends no Fetch to a bootstrap
+    /// server while one pre-vote follows another.
+    pub(crate) fn follow_unknown_leader(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        response: &VoteResponse,
+    ) {
+        let VoteResponse { error, current, .. } = response;
+        if matches!(self.role, Role::Prospective(_) | Role::Follower(_))
+            && *error == ErrorCode::INVALID_VOTER_KEY
+            && current.endpoint.is_some()
+            && current.leader.is_some_and(|id| self.voters().find(id).is_none())
+        {
+            let _ = self.check_response(cx, from, *error, current);
         }
     }
 

@@ -138,7 +138,8 @@ impl Replica {
                         return self.on_repair_probe_response(cx, from, &response);
                     }
                     (RequestKind::IdentityProbe, Response::Vote(response)) => {
-                        return self.on_identity_probe(cx, from, Ok(response.error));
+                        self.on_identity_probe(cx, from, Ok(response.error));
+                        return self.follow_unknown_leader(cx, from, &response);
                     }
                     (RequestKind::LogCheck, Response::Vote(_)) => Handled::BackOff,
                     (RequestKind::ApiVersions, Response::ApiVersions(supported)) => {

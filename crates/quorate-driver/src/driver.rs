@@ -283,10 +283,10 @@ impl<R: Replies> Driver<R> {
 
     /// The time of the next turn, unless an input arrives first.
     pub fn deadline(&self, now: Instant) -> Instant {
+        let spares = self.spares.as_deref().and_then(Spares::deadline);
         let core = self.output.deadline.map(|(at, _)| at);
         let stop = self.stopping.as_ref().map(|(at, _)| *at);
-        let spares = self.spares.as_deref().and_then(Spares::deadline);
-        let others = [core, stop, spares, self.health.deadline(), self.observer_deadline(now)];
+        let others = [spares, core, stop, self.health.deadline(), self.observer_deadline(now)];
         let clients = [self.reads.deadline(), self.transfers.deadline(), self.handover.deadline()];
         others.into_iter().chain(clients).flatten().fold(self.snapshots.deadline(), Instant::min)
     }
