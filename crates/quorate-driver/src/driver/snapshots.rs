@@ -28,7 +28,7 @@ pub(super) struct SnapshotState<R: Replies> {
     download: Option<Download>,
     pub(super) free_bytes: Option<u64>,
     reserve_bytes: u64,
-    /// The snapshot of the last [`SnapshotJob::Reclaim`] in this retention interval.
+    /// The snapshot of a [`SnapshotJob::Reclaim`] in this retention interval, until there is space.
     reclaimed: Option<OffsetAndEpoch>,
 }
 
@@ -257,13 +257,17 @@ impl<R: Replies> Driver<R> {
         // The state may have grown. The second reserve gives the deletion time to finish.
         let next = (latest.size + latest.size / 4).saturating_sub(state.requests.written_bytes());
         if free_bytes >= next + 2 * state.reserve_bytes {
+            state.reclaimed = None;
             return;
         }
-        // The size of a snapshot delays the next one, for which the log has no space now.
-        self.notices.push(Notice::SnapshotWritten(0));
-        if self.replica.log_start() < latest.id.offset
-            && state.reclaimed.replace(latest.id) != Some(latest.id)
-        {
+        if state.reclaimed == Some(latest.id) {
+            return;
+        }
+        if self.replica.log_start() >= latest.id.offset {
+            // The size of a snapshot delays the next one, for which the log has no space now.
+            self.notices.push(Notice::SnapshotWritten(0));
+        } else {
+            state.reclaimed = Some(latest.id);
             tracing::info!(
                 target: TARGET, free_bytes, snapshot = %latest.id,
                 "disk space is short: deleting the log and the snapshots before the latest snapshot"
