@@ -61,7 +61,7 @@ groups:
           description: The list stops admitting peers 15 minutes after that time. Publish a new one.
           runbook: docs/operating/alerts.md#quoraterevocationlistexpired
       - alert: QuorateAlarm
-        expr: quorate_alarm{severity="alarm"} > 0
+        expr: quorate_alarm{severity="alarm"} > 0 or quorate_alarm{code=~"missing-pool-member|no-fit-spare"} > 0
         for: 2m
         labels: {severity: warning}
         annotations:

@@ -204,7 +204,10 @@ impl Survey {
         if is_fetching || self.has_reached(voter) {
             return None;
         }
+        let pool = leader.and_then(|it| self.voter_pool(it.partition.leader_id));
+        let is_in_pool = pool.is_some_and(|pool| pool.members.iter().any(|it| it.node_id == id));
         let step = match links.has_leader() {
+            true if is_in_pool => "The leader replaces the old disk once the node has caught up",
             true => &format!(
                 "If the old disk is gone, run `quorate quorum remove {id}`, then `quorate quorum \
                  add {id}`"

@@ -156,7 +156,8 @@ impl Replica {
 
     /// Follows a leader that a probed server names, if this replica's voter set lacks it. All the
     /// voters that this replica knows may have been replaced, and it sends no Fetch to a bootstrap
-    /// server while one pre-vote follows another.
+    /// server while one pre-vote follows another. After a recovery, the server could be a retired
+    /// Java node, so it is not trusted.
     pub(crate) fn follow_unknown_leader(
         &mut self,
         cx: &mut Context<'_>,
@@ -166,6 +167,7 @@ impl Replica {
         let VoteResponse { error, current, .. } = response;
         if matches!(self.role, Role::Prospective(_) | Role::Follower(_))
             && *error == ErrorCode::INVALID_VOTER_KEY
+            && !self.is_recovered()
             && current.endpoint.is_some()
             && current.leader.is_some_and(|id| self.voters().find(id).is_none())
         {

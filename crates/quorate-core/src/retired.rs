@@ -64,7 +64,7 @@ pub(crate) fn is_log_check(request: &VoteRequest) -> bool {
 }
 
 impl Replica {
-    fn is_recovered(&self) -> bool {
+    pub(crate) fn is_recovered(&self) -> bool {
         self.log.end().0 >= RECOVERY_OFFSET_MARGIN
     }
 

@@ -106,7 +106,7 @@ async fn run(options: Run) -> Result<()> {
     }
     if !options.pool.is_empty() {
         let delay = Duration::from_millis(options.replace_after_ms);
-        builder = builder.voter_pool(VoterPool::new(options.pool).replace_after(delay));
+        builder = builder.voter_pool(VoterPool::new(3, options.pool).replace_after(delay));
     }
     if let Some(bytes) = options.snapshot_bytes {
         builder = builder.snapshot_bytes(bytes);

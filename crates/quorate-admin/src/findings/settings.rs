@@ -101,6 +101,13 @@ impl Survey {
             Some((voter.voter_id, view_of(self, voter)?.diagnostics()?.settings?))
         });
         let mut compared: Vec<(i32, SharedSettings)> = reported.collect();
+        // A spare can become a voter at any time.
+        let pool = leader.and_then(|it| self.voter_pool(it.partition.leader_id));
+        for id in pool.iter().flat_map(|pool| &pool.members).map(|member| member.node_id) {
+            let is_spare = all.iter().all(|voter| voter.voter_id != id);
+            let view = self.views().find(|(_, view)| is_spare && view.node_id == id);
+            compared.extend(view.and_then(|(_, view)| Some((id, view.diagnostics()?.settings?))));
+        }
         let (schemas, _) = group(compared.iter().map(|(id, settings)| (*id, settings.schema)));
         compared.retain(|(_, it)| schemas.first().is_some_and(|(most, _)| *most == it.schema));
 

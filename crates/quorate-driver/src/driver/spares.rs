@@ -56,6 +56,8 @@ struct Term {
     voters: Vec<ReplicaKey>,
     /// The time of the election, or of an operator's last change.
     disturbed_at: Instant,
+    /// Whether it was the latter.
+    has_manual_change: bool,
     had_spare_at: Instant,
     decided_at: Instant,
     /// Whether a response calls for a decision before the next routine one.
@@ -79,6 +81,7 @@ impl Term {
             members: BTreeMap::new(),
             voters: Vec::new(),
             disturbed_at: now,
+            has_manual_change: false,
             had_spare_at: now,
             decided_at: now,
             has_news: true,
@@ -184,6 +187,18 @@ impl<R: Replies> Driver<R> {
         self.actions.extension_responses.push((id, ExtensionResponse::DescribeApply(Ok(response))));
     }
 
+    /// Whether this node is a spare of a quorum that is still growing. An odd quorum of three or more
+    /// is not, because a rollout of a higher count must finish before the leader acts on it.
+    pub(super) fn is_needed_spare(&self, now: Instant) -> bool {
+        let Some(Spares { policy, .. }) = self.spares.as_deref() else { return false };
+        let view = self.replica.describe(now);
+        let voters = view.committed_voters.as_ref().unwrap_or(&view.voters);
+        policy.members.contains_key(&view.key.id)
+            && !voters.contains(&view.key)
+            && voters.len() < policy.count
+            && (voters.len() == 1 || voters.len().is_multiple_of(2))
+    }
+
     pub(super) fn run_spares(&mut self, now: Instant) {
         let Some(mut spares) = self.spares.take() else { return };
         let (previous, window) = (spares.term.take(), spares.timing.window);
@@ -231,8 +246,8 @@ impl<R: Replies> Driver<R> {
         let Spares { policy, fingerprint, timing, request, .. } = spares;
         let voters = Vec::from_iter(quorum.voters.iter().map(|voter| voter.key));
         let has_target = self.replica.target().is_some();
-        if has_target || voters != term.voters && request.is_none() {
-            (term.disturbed_at, term.rejoining) = (now, None);
+        if has_target || !term.voters.is_empty() && voters != term.voters && request.is_none() {
+            (term.disturbed_at, term.has_manual_change, term.rejoining) = (now, true, None);
         }
         term.voters = voters;
         let ids = || self.replica.voters().ids().chain(policy.members.keys().copied());
@@ -259,6 +274,7 @@ impl<R: Replies> Driver<R> {
             nodes,
             is_busy,
             is_settled: term.disturbed_at + timing.delay <= now,
+            has_manual_change: term.has_manual_change,
             may_optimize: spares.optimize_at <= now,
             rejoining: term.rejoining,
         }
@@ -311,7 +327,9 @@ impl<R: Replies> Driver<R> {
                 (id, Request::RemoveVoter(voter))
             }
         };
-        term.rejoining = matches!(step, Step::RemoveDisk(_)).then_some(node);
+        // The addition can be refused, and is then repeated.
+        let is_rejoining = term.rejoining.is_some_and(|id| step == Step::Add(id));
+        term.rejoining = (is_rejoining || matches!(step, Step::RemoveDisk(_))).then_some(node);
         self.last_request += 1;
         let id = RequestId(self.last_request);
         spares.request = Some((id, node));

@@ -200,7 +200,7 @@ impl<R: Replies> Driver<R> {
             is_retired: self.replica.is_retired(now),
             rival: self.alarms.rival.clone(),
             is_newcomer: self.replica.is_newcomer(),
-            is_joining: self.replica.is_joining(),
+            is_joining: self.replica.is_joining() || self.is_needed_spare(now),
             silent_voters: self.replica.silent_voters(now),
             quorum: self.replica.describe_quorum(now),
             slowest_commit: recorder.totals.slowest_commit.take(),

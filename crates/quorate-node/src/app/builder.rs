@@ -261,6 +261,9 @@ impl<A: App> Builder<A> {
             self.peers.extend(membership.voters.iter().map(|(_, address)| address.clone()));
         }
         let mut directory = self.open()?;
+        if self.pool.is_some() {
+            super::join::leave_to_pool(&self.dir)?;
+        }
         if self.membership.is_some() {
             directory.guard_empty_voter(&Default::default())?;
         }

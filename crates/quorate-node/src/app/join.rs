@@ -108,6 +108,16 @@ impl Membership {
     }
 }
 
+/// Removes the marker. Otherwise a replaced voter would add itself once the pool is turned off.
+pub(super) fn leave_to_pool(dir: &Path) -> Result<(), FormatError> {
+    match fs::remove_file(dir.join(MARKER_FILE)) {
+        Err(source) if source.kind() != io::ErrorKind::NotFound => {
+            Err(FormatError::Io { dir: dir.to_owned(), source })
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Whether two names can lead to one listener. It blocks on the resolver.
 fn is_same_address(a: &Endpoint, b: &Endpoint) -> bool {
     let resolve = |it: &Endpoint| (&*it.host, it.port).to_socket_addrs().into_iter().flatten();

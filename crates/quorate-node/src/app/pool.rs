@@ -14,7 +14,7 @@ use super::error::parse_address;
 /// The leader swaps a silent voter for a spare that has caught up, and a replaced voter that returns
 /// becomes a spare. That needs a majority: three voters and two spares survive three failures in
 /// turn, but not two at once. Pass the same pool to [`voter_pool`](super::Builder::voter_pool) on
-/// every node.
+/// every node. A running spare counts for [`Status::lowest_version`](super::Status::lowest_version).
 ///
 /// ```
 /// # use quorate_node::app::{App, Replicated, Result, VoterPool};
@@ -22,7 +22,7 @@ use super::error::parse_address;
 /// let nodes = [(1, "a:9000"), (2, "b:9000"), (3, "c:9000"), (4, "d:9000"), (5, "e:9000")];
 /// let node = Replicated::builder("data")
 ///     .create_or_join("orders", id, nodes.into_iter().take(3))
-///     .voter_pool(VoterPool::new(nodes))
+///     .voter_pool(VoterPool::new(3, nodes))
 ///     .start(app)
 ///     .await?;
 /// # Ok(()) }
@@ -38,20 +38,19 @@ pub struct VoterPool {
 }
 
 impl VoterPool {
-    /// Creates a pool of up to 32 voters and spares, each an id and a `host:port`.
-    pub fn new(members: impl IntoIterator<Item = (i32, impl AsRef<str>)>) -> VoterPool {
+    /// Creates a pool of up to 32 voters and spares, each an id and a `host:port`. `count` of them
+    /// vote, which must be odd and at least 3.
+    pub fn new(
+        count: usize,
+        members: impl IntoIterator<Item = (i32, impl AsRef<str>)>,
+    ) -> VoterPool {
         VoterPool {
             members: members.into_iter().map(|(id, at)| (id, at.as_ref().to_owned())).collect(),
-            count: 3,
+            count,
             replace_after: Duration::from_secs(300),
             zones: Vec::new(),
             leader_zone: None,
         }
-    }
-
-    /// Sets the number of voters, which must be odd. The default and minimum is 3.
-    pub fn count(self, count: usize) -> Self {
-        VoterPool { count, ..self }
     }
 
     /// Sets the silence after which a voter is replaced. Make it longer than a restart. The default

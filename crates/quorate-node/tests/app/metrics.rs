@@ -67,7 +67,9 @@ async fn metrics_answer_while_the_application_is_blocked() {
 
 #[tokio::test]
 async fn a_new_leader_reports_a_voter_that_never_fetched_from_it() {
-    let mut cluster = cluster(3).await;
+    // Only the closed connections may cause an election.
+    let mut cluster =
+        crate::cluster_with(3, |it| it.configure(|it| it.core.fetch_timeout *= 8)).await;
     let dead = cluster.leader().await.unwrap();
     wait_for(&cluster.node(dead), |it| it.failures_tolerated == Some(1)).await;
     cluster.kill(dead).await;

@@ -8,7 +8,7 @@ use crate::fleet::{Fleet, wait_for};
 use crate::{List, list, write};
 
 fn pool(fleet: &Fleet) -> VoterPool {
-    VoterPool::new((1..=4).map(|id| (id, fleet.address(id))))
+    VoterPool::new(3, (1..=4).map(|id| (id, fleet.address(id))))
 }
 
 async fn start(fleet: &mut Fleet, id: i32) {
@@ -42,13 +42,33 @@ async fn the_leader_replaces_a_lost_disk_without_the_delay() {
 async fn an_invalid_pool_is_refused_before_the_directory_is_created() {
     let fleet = Fleet::new();
     for (pool, problem) in [
-        (pool(&fleet).count(4), "the voter count 4 is not an odd number"),
+        (
+            VoterPool::new(4, (1..=4).map(|id| (id, fleet.address(id)))),
+            "the voter count 4 is not an odd number",
+        ),
         (pool(&fleet).zones([(1, "a")]), "the list of zones omits node 2"),
         (pool(&fleet).leader_zone("x"), "the leader zone \"x\" is not"),
-        (VoterPool::new([(-1, fleet.address(1))]), "the negative node id -1"),
+        (VoterPool::new(3, [(-1, fleet.address(1))]), "the negative node id -1"),
     ] {
         let start = fleet.builder(1, &[1, 2, 3]).voter_pool(pool).start(List::default());
         let error = start.await.unwrap_err().to_string();
         assert!(error.contains(problem) && !fleet.dir(1).exists(), "{error}");
     }
+}
+
+#[tokio::test]
+async fn a_sole_voter_waits_for_the_whole_pool_and_then_grows_before_a_spare_is_ready() {
+    let mut fleet = Fleet::new();
+    let builder = |fleet: &Fleet, id| fleet.builder(id, &[1]).voter_pool(pool(fleet));
+    let alone = builder(&fleet, 1).timeout(Duration::ZERO).start(List::default()).await;
+    assert!(matches!(alone, Err(quorate_node::app::StartError::Undecided { .. })), "{alone:?}");
+    for id in [4, 3, 2, 1] {
+        fleet.start_with(id, builder(&fleet, id)).await;
+    }
+    for id in 2..=4 {
+        wait_for(fleet.node(id), |it| it.is_ready()).await;
+    }
+    let voters = fleet.node(1).admin().leader().await.unwrap().partition.current_voters;
+    assert_eq!(voters.len(), 3);
+    fleet.stop(&[1, 2, 3, 4]).await;
 }

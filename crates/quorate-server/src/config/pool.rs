@@ -18,6 +18,13 @@ const LEADER_ZONE: &str = "quorate.voters.leader.zone";
 pub(super) const KEYS: [&str; 5] = [POOL, COUNT, DELAY, ZONES, LEADER_ZONE];
 
 impl Config {
+    /// Returns the addresses of the pool's members, except these voters.
+    #[doc(hidden)]
+    pub fn spare_endpoints(&self, voters: &[NodeId]) -> Vec<quorate_core::Endpoint> {
+        let members = self.voter_policy.iter().flat_map(VoterPolicy::members);
+        members.filter(|(id, _)| !voters.contains(id)).map(|(_, address)| address.clone()).collect()
+    }
+
     /// Reads the pool, and adapts the settings that it affects.
     pub(super) fn with_voter_pool(mut self) -> Result<Config, Error> {
         let Some(policy) = read(&self.properties)? else {
@@ -57,11 +64,17 @@ impl Config {
 fn read(properties: &Properties) -> Result<Option<VoterPolicy>, Error> {
     KEYS.into_iter().try_for_each(|key| properties.check_resolved(key))?;
     let pool = nodes(properties, POOL)?;
-    let count = properties.number(COUNT, 0..=INT_MAX)? as usize;
     let delay = Duration::from_millis(properties.number(DELAY, 1..=INT_MAX)?.into());
     if pool.is_empty() {
         return Ok(None);
     }
+    // A default could shrink an existing quorum.
+    if properties.get(COUNT).is_none() {
+        return Err(properties
+            .bad(POOL, format!("needs {COUNT}"))
+            .next("set it to the number of voters"));
+    }
+    let count = properties.number(COUNT, 0..=INT_MAX)? as usize;
     let zones = properties.list(ZONES).into_iter().map(|entry| {
         let (id, zone) = entry.split_once(':')?;
         Some((NodeId(trim(id).parse().ok()?), trim(zone).to_owned()))
@@ -73,10 +86,6 @@ fn read(properties: &Properties) -> Result<Option<VoterPolicy>, Error> {
     VoterPolicy::new(pool, count, delay, zones, leader_zone).map(Some).map_err(|error| {
         let key = match error.setting {
             PolicySetting::Pool => POOL,
-            PolicySetting::Count if properties.get(COUNT).is_none() => {
-                let what = format!("has fewer than {count} nodes");
-                return properties.bad(POOL, what).next(error.next);
-            }
             PolicySetting::Count => COUNT,
             PolicySetting::Zones => ZONES,
             PolicySetting::LeaderZone => LEADER_ZONE,

@@ -129,7 +129,7 @@ impl<W: Workload> World<'_, W> {
     pub(super) fn running(&self) -> Vec<usize> {
         (0..self.machines.len())
             .filter(|node| !self.is_stranded(*node))
-            .filter(|node| !self.comes_later(*node))
+            .filter(|node| !self.comes_later(*node) && !self.is_gone(*node))
             .filter(|node| self.configured_voters(*node).is_some())
             .filter(|node| !self.facts.nodes[*node].is_foreign)
             .collect()

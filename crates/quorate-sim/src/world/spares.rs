@@ -11,21 +11,24 @@ use crate::pool::Pool;
 use crate::workload::Workload;
 
 /// The extra length of the quiet phase, in delays. It covers several of the longest backoffs.
-const SETTLING_DELAYS: u64 = 40;
-/// The time for which the voters and the leader must then stay unchanged, in delays.
-const RESTING_DELAYS: u64 = 3;
+const SETTLING_DELAYS: u64 = 60;
+/// The time for which the voters and the leader must then stay unchanged, in delays. It exceeds the
+/// longest backoff.
+const RESTING_DELAYS: u64 = 9;
 
 pub(super) struct Spares {
     pool: Pool,
     /// Whether each node was last started with the other policy.
     dissents: Vec<bool>,
     last_change: Micros,
+    /// The voter that was killed for good once the quorum had settled.
+    gone: Option<usize>,
 }
 
 impl Spares {
     pub(super) fn new(plan: &Plan) -> Option<Spares> {
         let pool = plan.schedule.iter().find_map(|(_, action)| action.as_pool())?;
-        Some(Spares { pool, dissents: vec![false; plan.nodes()], last_change: 0 })
+        Some(Spares { pool, dissents: vec![false; plan.nodes()], last_change: 0, gone: None })
     }
 }
 
@@ -34,6 +37,10 @@ impl<W: Workload> World<'_, W> {
         let Spares { pool, dissents, .. } = self.spares.as_mut()?;
         dissents[node] = self.quiet.is_none() && pool.dissenters >> node & 1 == 1;
         pool.policy(self.plan, dissents[node])
+    }
+
+    pub(super) fn is_gone(&self, node: usize) -> bool {
+        self.spares.as_ref().is_some_and(|it| it.gone == Some(node))
     }
 
     pub(super) fn settling_time(&self) -> Micros {
@@ -87,14 +94,15 @@ impl<W: Workload> World<'_, W> {
 
     /// In the quiet phase: ends the rollout, and returns what the policy has yet to achieve.
     pub(super) fn unsettled_pool(&mut self, leader: usize) -> Option<String> {
-        let Spares { pool, ref dissents, last_change } = *self.spares.as_ref()?;
+        let Spares { pool, ref dissents, last_change, gone } = *self.spares.as_ref()?;
         if let Some(node) = dissents.iter().position(|it| *it) {
             let who = Target::Node(node);
             self.act(Action::Crash { who, power: false, mid_write: None, down: MS });
             return Some("the policies differ".to_owned());
         }
         let (voters, set) = (self.voters(), &self.facts.voters);
-        let has_its_disk = |node: &usize| set.contains(&self.machines[*node].key(*node));
+        let has_its_disk =
+            |node: &usize| gone != Some(*node) && set.contains(&self.machines[*node].key(*node));
         if voters.len() != self.plan.voters || !voters.iter().all(has_its_disk) {
             return Some(format!("the voters are {set}"));
         }
@@ -111,6 +119,20 @@ impl<W: Workload> World<'_, W> {
             |node: &usize| zone(*node).is_some() && zone(*node) == pool.leader_zone();
         if !is_preferred(&leader) && running.iter().any(is_preferred) {
             return Some("the leader is outside the leader zone".to_owned());
+        }
+        let has_spare =
+            running.iter().any(|it| *it < Pool::size(self.plan) && !voters.contains(it));
+        if gone.is_none() && has_spare && !pool.stays_unchanged {
+            let node = self.draw(Draw::Fault, leader, self.events).pick(&voters);
+            let down = self.plan.deadline() + self.settling_time();
+            self.spares.as_mut()?.gone = Some(node);
+            self.act(Action::Crash {
+                who: Target::Node(node),
+                power: false,
+                mid_write: None,
+                down,
+            });
+            return Some("a dead voter has not been replaced".to_owned());
         }
         let since = self.history.leaders().last()?.at.max(last_change).max(self.plan.quiet_at);
         let is_recent = self.now < since + RESTING_DELAYS * Pool::delay(self.plan);

@@ -150,6 +150,9 @@ fn may_create(config: &Config, cluster: &str, voters: &str) -> Result<bool, Fail
     if !matches!(voters, "static" | "standalone") {
         // The bootstrap servers may name only this node.
         let voters = quorate_offline::format::voters::parse(voters, config.default_listener())?;
+        if existence::exists_in_pool(config, cluster, &Vec::from_iter(voters.ids()))? {
+            return Ok(false);
+        }
         endpoints.extend(voters.iter().flat_map(|(_, voter)| voter.endpoints.values().cloned()));
     }
     endpoints.sort();

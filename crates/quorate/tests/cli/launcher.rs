@@ -196,6 +196,22 @@ fn an_empty_sole_voter_waits_for_its_only_bootstrap_server_unless_that_is_itself
     }
 }
 
+#[test]
+fn empty_initial_voters_wait_for_the_spares() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = launched(&dir, 4).initial_voters(3).format().unwrap();
+    let pool = cluster.controllers().map(|node| format!("{}@{}", node.id, node.endpoint()));
+    let pool = Vec::from_iter(pool).join(",");
+    let pool = format!("quorate.voters.pool={pool}\nquorate.voters.count=3");
+    for id in 1..=3 {
+        cluster.replace(id, NodeSpec::quorate().through_launcher().properties(&pool)).unwrap();
+        cluster.start(id).unwrap();
+        cluster.wait_for_log(id, "the spares may have the cluster").unwrap();
+    }
+    cluster.start(4).unwrap();
+    cluster.wait_for_leader(0).unwrap();
+}
+
 fn with_password(password: &str) -> NodeSpec {
     NodeSpec::quorate().through_launcher().properties(&format!(
         "listener.security.protocol.map=CONTROLLER:SASL_PLAINTEXT\n\

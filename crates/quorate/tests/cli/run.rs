@@ -275,6 +275,8 @@ fn dev_runs_spares_and_its_directory_keeps_them() {
         let (lines, start) = (dev.stdout_lines().unwrap(), Instant::now());
         let mut in_time = lines.iter().take_while(|_| start.elapsed() < TIMEOUT);
         assert!(in_time.any(|it| it.contains("=leader(") && it.matches("=spare(").count() == 2));
+        let config = std::fs::read_to_string(dir.path().join("node5/controller.properties"));
+        assert!(config.unwrap().contains("quorate.voters.pool=1@"));
         assert_eq!(dev.end(End::Terminate).unwrap().code(), Some(0));
     }
 }

@@ -41,12 +41,13 @@ fn java_leader(stage: &Stage, release: &Release) -> Result<String> {
     let cluster = &mut stage.builder().controllers(specs).initial_voters(3).format()?;
     // With this timeout, a leader outlasts the pause of the Java voter.
     let ours = ours.properties("controller.quorum.fetch.timeout.ms=8000");
-    let [eager, idle] = [12_000, 3_600_000].map(|ms| ours.clone().properties(&pool(cluster, ms)));
+    let [eager, idle] = [20_000, 3_600_000].map(|ms| ours.clone().properties(&pool(cluster, ms)));
     [1, 2, SPARE].into_iter().try_for_each(|id| cluster.replace(id, eager.clone()))?;
     [1, 2].into_iter().try_for_each(|id| cluster.start(id))?;
     cluster.wait_for_leader(0)?;
     cluster.start(JAVA)?;
     let leader = cluster.wait_for_voters()?.leader;
+    anyhow::ensure!(leader != JAVA, "the Java voter deposed a healthy leader");
     let (dead, live) = (3 - leader, [leader, SPARE]);
 
     stage.step("the leader dies between the addition and the removal", || {

@@ -25,7 +25,10 @@ pub(super) fn cases(is_quick: bool) -> Vec<Case> {
 pub(crate) fn pool(cluster: &ProcessCluster, delay_ms: u32) -> String {
     let nodes = cluster.controllers().map(|node| format!("{}@{}", node.id, node.endpoint()));
     let nodes = Vec::from_iter(nodes).join(",");
-    format!("quorate.voters.pool={nodes}\nquorate.voters.replace.after.ms={delay_ms}\n")
+    format!(
+        "quorate.voters.pool={nodes}\nquorate.voters.count=3\n\
+         quorate.voters.replace.after.ms={delay_ms}\n"
+    )
 }
 
 /// Starts voters 1 to 3 and spares 4 and 5 under load, and waits until the spares are fit.
@@ -120,7 +123,7 @@ fn kills(stage: &Stage) -> Result<String> {
 }
 
 fn restarts(stage: &Stage) -> Result<String> {
-    const DELAY_MS: u32 = 10_000;
+    const DELAY_MS: u32 = 16_000;
     let cluster = &mut start(stage, DELAY_MS, "")?;
     stage.step("20 rolling restarts", || {
         for id in (0..20).flat_map(|_| 1..=5) {
@@ -140,9 +143,9 @@ fn restarts(stage: &Stage) -> Result<String> {
             cluster.kill_all();
             std::thread::sleep(std::time::Duration::from_millis(DELAY_MS.into()));
             (1..=5).filter(|id| *id != late).try_for_each(|id| cluster.start(id))?;
-            cluster.wait_for_leader(0)?;
-            cluster.start(late)?;
             wait_for_fit_spares(cluster, 2)?;
+            cluster.start(late)?;
+            logs::compare_committed(cluster)?;
         }
         Ok(String::new())
     })?;

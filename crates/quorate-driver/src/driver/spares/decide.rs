@@ -47,6 +47,8 @@ pub(super) struct View {
     pub(super) is_busy: bool,
     /// The delay has passed since the election, and since an operator's last change.
     pub(super) is_settled: bool,
+    /// An operator has changed the voters in this epoch.
+    pub(super) has_manual_change: bool,
     /// The backoff after the last swap or transfer for the sake of zones has passed.
     pub(super) may_optimize: bool,
     /// The node whose previous disk this leader has just removed, without a spare in its place.
@@ -75,7 +77,7 @@ pub(super) fn decide(policy: &VoterPolicy, view: &View) -> Option<(Step, String)
         return wait("no majority of the voters is fetching".into());
     }
     if let Some(node) = quorum.spares(Fitness::Fit).find(|it| Some(it.id) == view.rejoining) {
-        return Some((Step::Add(node.id), "its previous disk was removed".into()));
+        return quorum.add(node.id, "its previous disk was removed".into());
     }
     let dissenter = view.nodes.iter().find(|it| it.may_disagree);
     if let Some(step) = quorum.replace_dead(dissenter.is_some()) {
@@ -87,6 +89,7 @@ pub(super) fn decide(policy: &VoterPolicy, view: &View) -> Option<(Step, String)
             "node {id} has not confirmed the leader's pool settings, so only dead voters are \
              replaced"
         )),
+        (step @ Some((Step::Add(_), _)), _) if !view.has_manual_change => step,
         (Some((_, reason)), _) if !view.is_settled => {
             wait(format!("{reason}, but an election or an operator's change was too recent"))
         }
@@ -137,6 +140,15 @@ impl Quorum<'_> {
         self.spares(least).map(|it| it.id).min_by_key(|id| self.rank(*id))
     }
 
+    /// An addition that cannot commit at once would make the quorum depend on the spare for long.
+    fn add(&self, spare: NodeId, reason: String) -> Option<(Step, String)> {
+        let caught_up = self.voters().filter(|it| it.voter == Some(Voter::CaughtUp)).count();
+        match 2 * caught_up >= self.voters().count() {
+            true => Some((Step::Add(spare), reason)),
+            false => wait(format!("{reason}, but too few voters have caught up")),
+        }
+    }
+
     fn replace_dead(&self, is_disputed: bool) -> Option<(Step, String)> {
         let find = |state| self.voters().find(|it| it.voter == Some(state)).map(|it| it.id);
         let replaced = find(Voter::DiskReplaced);
@@ -151,9 +163,11 @@ impl Quorum<'_> {
             if is_disputed { size.is_multiple_of(2) } else { size > self.policy.count };
         match self.best_spare(Fitness::Fit) {
             _ if is_surplus => Some((Step::Remove(id), reason)),
-            Some(spare) => Some((Step::Add(spare), reason)),
+            Some(spare) => self.add(spare, reason),
             // A voter set cannot have one id twice.
-            None if replaced.is_some() => Some((Step::RemoveDisk(id), reason)),
+            None if replaced.is_some() && self.policy.members.contains_key(&id) => {
+                Some((Step::RemoveDisk(id), reason))
+            }
             None => wait(format!("{reason}, but no spare is fit")),
         }
     }
@@ -164,7 +178,7 @@ impl Quorum<'_> {
         let wrong_size = || format!("the number of voters is {size} instead of {count}");
         if size < count {
             return match self.best_spare(Fitness::Fit) {
-                Some(spare) => Some((Step::Add(spare), wrong_size())),
+                Some(spare) => self.add(spare, wrong_size()),
                 None => wait(format!("{}, but no spare is fit", wrong_size())),
             };
         }
@@ -175,8 +189,12 @@ impl Quorum<'_> {
             });
         }
         if size > count {
-            let followers = self.voters().map(|it| it.id).filter(|id| *id != self.view.leader);
-            return Some((Step::Remove(followers.max_by_key(|id| self.rank(*id))?), wrong_size()));
+            let followers = self.voters().filter(|it| it.id != self.view.leader);
+            let worst = followers.max_by_key(|it| {
+                let is_outside = !self.policy.members.contains_key(&it.id);
+                (is_outside, it.fitness == Fitness::Unfit, self.rank(it.id))
+            });
+            return Some((Step::Remove(worst?.id), wrong_size()));
         }
         self.improve_zones()
     }
@@ -229,6 +247,7 @@ mod tests {
         let nodes = ids().zip(nodes.chars()).map(|(id, letter)| {
             let (voter, fitness) = match letter {
                 'V' => (Some(Voter::CaughtUp), Fitness::Steady),
+                'U' => (Some(Voter::CaughtUp), Fitness::Unfit),
                 'B' => (Some(Voter::Behind), Fitness::Unfit),
                 'S' => (Some(Voter::Silent), Fitness::Unfit),
                 'D' => (Some(Voter::Dead), Fitness::Unfit),
@@ -244,6 +263,7 @@ mod tests {
             nodes: nodes.collect(),
             is_busy: false,
             is_settled: true,
+            has_manual_change: true,
             may_optimize: true,
             rejoining: None,
         };
@@ -262,6 +282,7 @@ mod tests {
             ("VVRuu", "", RemoveDisk(NodeId(3)), true),
             ("VVuuf", "", Add(NodeId(5)), false),
             ("VVVVs", "aabcb", Remove(NodeId(2)), false),
+            ("VVUVs", "aabcb", Remove(NodeId(3)), false),
             ("VVVssV", "aabcb", Remove(NodeId(6)), false),
             ("VVsVs", "abcab", Spread(NodeId(3)), false),
             ("VVVss", "abcdL", Spread(NodeId(5)), false),
@@ -277,8 +298,17 @@ mod tests {
     }
 
     #[test]
+    fn an_election_does_not_delay_growth() {
+        let elected = |it: &mut View| (it.is_settled, it.has_manual_change) = (false, false);
+        assert_eq!(step("Vfuuu", "", elected), Some(Step::Add(NodeId(2))));
+        assert_eq!(step("VVVVs", "", elected), Some(Step::Wait));
+    }
+
+    #[test]
     fn doubt_changes_nothing() {
-        for nodes in ["VVSss", "VVBss", "VVDuu", "VSDss", "VVSVs", "VVfVs", "VBsVs"] {
+        for nodes in
+            ["VVSss", "VVBss", "VVDuu", "VSDss", "VBDss", "VVuuuR", "VVSVs", "VVfVs", "VBsVs"]
+        {
             assert_eq!(step(nodes, "abcab", |_| {}), Some(Step::Wait), "{nodes}");
         }
         assert_eq!(step("VVsVs", "abcab", |it| it.may_optimize = false), Some(Step::Wait));

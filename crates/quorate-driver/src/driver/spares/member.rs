@@ -46,6 +46,8 @@ pub(super) struct Member {
     pub(super) heard_at: Instant,
     pub(super) check_at: Instant,
     report: Option<Report>,
+    /// The last time at which the node remembered a handover for lag, which it soon forgets.
+    lagged_at: Option<Instant>,
     /// The high watermark at the previous check, which the node must have applied by the next.
     must_apply: Option<Offset>,
     /// The last fingerprint that the node reported, which is 0 if it has no policy.
@@ -129,7 +131,11 @@ impl Member {
         let is_healthy = report.is_some_and(|it| it.problem.is_none())
             && process.is_some_and(|it| is_recent(it.last_caught_up));
         self.healthy_since = is_healthy.then(|| self.healthy_since.unwrap_or(now));
-        let has_lagged = report.is_some_and(|it| it.has_lagged);
+        if report.is_some_and(|it| it.has_lagged) {
+            self.lagged_at = Some(now);
+        }
+        let penalty = timing.delay.saturating_mul(super::MAX_BACKOFF);
+        let has_lagged = self.lagged_at.is_some_and(|at| now.since(at) < penalty);
         let fitness = match self.healthy_since.map(|since| now.since(since)) {
             Some(time) if time >= timing.delay && !has_lagged => Fitness::Steady,
             Some(time) if time >= timing.probation => Fitness::Fit,

@@ -1,14 +1,15 @@
 use super::with;
 
-const POOL: &str = "quorate.voters.pool=1@localhost:9093,2@b:1,3@c:1,4@d:1";
+const POOL: &str = "quorate.voters.pool=1@localhost:9093,2@b:1,3@c:1,4@d:1\nquorate.voters.count=3";
 
 #[test]
 fn an_invalid_pool_is_refused() {
+    assert!(with(POOL.lines().next().unwrap()).unwrap_err().contains("needs quorate.voters.count"));
     for (line, problem) in [
         ("count=4", "count=4 is not an odd number"),
         ("count=1", "count=1 is not an odd number of at least 3"),
         ("count=5", "count=5 exceeds the size of the pool"),
-        ("pool=1@a:1,2@b:1", "has fewer than 3 nodes"),
+        ("pool=1@a:1,2@b:1", "exceeds the size of the pool"),
         ("pool=1@a:1,2@b:1,2@c:1", "names node 2 twice"),
         ("pool=1@a:1,2@b:1,3@b:1", "gives node 3 the address of another"),
         ("pool=1,2,3", "is not ID@HOST:PORT"),

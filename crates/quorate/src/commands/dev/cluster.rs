@@ -136,7 +136,8 @@ impl Cluster {
         let pool = match pool.len() {
             NODES => String::new(),
             _ => format!(
-                "quorate.voters.pool={}\nquorate.voters.replace.after.ms={REPLACE_AFTER_MS}\n",
+                "quorate.voters.pool={}\nquorate.voters.count={NODES}\n\
+                 quorate.voters.replace.after.ms={REPLACE_AFTER_MS}\n",
                 pool.join(",")
             ),
         };

@@ -1,9 +1,10 @@
-//! Protects a cluster from an empty disk that a start script has formatted as its only voter.
+//! Protects a cluster from an empty disk that a start script has formatted as a voter.
 
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use quorate_admin::existence::{Action, Mode};
+use quorate_core::NodeId;
 use quorate_server::Config;
 use quorate_storage::{LOG_DIR, RealFs, meta_properties, repair};
 
@@ -16,11 +17,16 @@ use crate::terminal::note;
 const MAX_WAIT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Starts a repair if this node is an empty sole voter, and a bootstrap server has records.
+/// Starts a repair if this node is an empty sole voter, and a bootstrap server has records. The
+/// same applies to one of several initial voters, if there are spares.
 ///
 /// `kafka-storage format --standalone` stays in the script of a node whose quorum has since grown.
 pub(super) fn join_existing_cluster(config: &mut Config) -> Result<(), Failure> {
-    let Some(cluster) = cluster_of_empty_sole_voter(config) else { return Ok(()) };
+    let Some((cluster, voters)) = empty_voter(config) else { return Ok(()) };
+    if voters.len() > 1 {
+        let exists = existence::exists_in_pool(config, &cluster, &voters)?;
+        return if exists { begin_repair(config) } else { Ok(()) };
+    }
     let started = Instant::now();
     let decide =
         || existence::decide(Mode::SoleVoter, config, &cluster, &config.quorum_endpoints());
@@ -44,8 +50,7 @@ pub(super) fn join_existing_cluster(config: &mut Config) -> Result<(), Failure> 
              they start"
         ),
         _ => {
-            repair::begin(&RealFs, &config.metadata_dir)
-                .map_err(|error| Failure::new(error.to_string()).exit(Exit::Directory))?;
+            begin_repair(config)?;
             format!(
                 "this empty directory was formatted as the only voter, but the cluster exists \
                  ({reasons}); the node joins it instead of creating another"
@@ -56,8 +61,13 @@ pub(super) fn join_existing_cluster(config: &mut Config) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Ignores errors, which the start reports.
-fn cluster_of_empty_sole_voter(config: &Config) -> Option<String> {
+fn begin_repair(config: &Config) -> Result<(), Failure> {
+    let begun = repair::begin(&RealFs, &config.metadata_dir);
+    begun.map_err(|error| Failure::new(error.to_string()).exit(Exit::Directory))
+}
+
+/// Returns the cluster id and the initial voters. Ignores errors, which the start reports.
+fn empty_voter(config: &Config) -> Option<(String, Vec<NodeId>)> {
     let dir = &config.metadata_dir;
     // A directory on which a node has run has a segment.
     let mut files = fs::read_dir(dir.join(LOG_DIR)).ok()?.flatten();
@@ -66,5 +76,6 @@ fn cluster_of_empty_sole_voter(config: &Config) -> Option<String> {
     }
     let voters = repair::last_voters(&RealFs, dir).ok()??.voters;
     let meta = meta_properties::read(&RealFs, dir).ok()??;
-    matches!(&voters[..], [only] if only.voter_id == config.node.0).then_some(meta.cluster)
+    let voters = Vec::from_iter(voters.iter().map(|it| NodeId(it.voter_id)));
+    voters.contains(&config.node).then_some((meta.cluster, voters))
 }
