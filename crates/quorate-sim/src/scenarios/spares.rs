@@ -17,6 +17,7 @@ fn plan(random: &mut Random) -> Plan {
     let mut pool = Pool { zones, has_leader_zone, dissenters: 0, stays_unchanged: true };
     let mut plan = match random.below(10) {
         0 => restarts(random),
+        2 if random.percent(50) => blocked_reassignment(random),
         1 => {
             pool.dissenters = random.pick(&[0b1, 0b110, 0b1_1010]);
             rollout(random)
@@ -44,7 +45,7 @@ fn restarts(random: &mut Random) -> Plan {
     let mut plan = calm(random);
     let (delay, mut at) = (Pool::delay(&plan), 10 * SECOND);
     while at < plan.quiet_at {
-        let (other, down) = (Target::Node(random.index(5)), random.within(MS, delay * 3 / 4));
+        let (other, down) = (Target::Node(random.index(5)), random.pick(&[MS, delay * 3 / 4]));
         let who = random.pick(&[Target::Leader, other]);
         let (action, lasts) = match random.below(5) {
             0 => (Action::Blackout { down: 2 * delay }, 2 * delay),
@@ -63,6 +64,16 @@ fn rollout(random: &mut Random) -> Plan {
     for turn in 1..5 {
         plan.at(turn * 14 * SECOND, Action::transfer(random.number(), random.below(2)));
     }
+    plan
+}
+
+/// A voter dies while an operator's reassignment waits for a node that is down.
+fn blocked_reassignment(random: &mut Random) -> Plan {
+    let mut plan = calm(random);
+    plan.at(SECOND, crash(random, Target::Node(5), plan.quiet_at));
+    plan.at(7 * SECOND, Action::AlterQuorum { voters: 0b10_0011 });
+    let who = Target::Node(random.index(3));
+    plan.at(10 * SECOND, crash(random, who, plan.quiet_at));
     plan
 }
 
