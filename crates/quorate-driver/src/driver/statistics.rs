@@ -187,6 +187,7 @@ impl Recorder {
 impl<R: Replies> Driver<R> {
     /// Returns the statistics as of the last [flush](Driver::flush).
     pub fn statistics(&mut self, now: Instant) -> RaftStatistics {
+        let is_joining = self.replica.is_joining() || self.is_needed_spare(now);
         let recorder = &mut self.recorder;
         let oldest = recorder.appends.front().or(recorder.uncommitted.as_ref());
         let behind_for = recorder.behind_since.map_or(Duration::ZERO, |since| now.since(since));
@@ -200,7 +201,7 @@ impl<R: Replies> Driver<R> {
             is_retired: self.replica.is_retired(now),
             rival: self.alarms.rival.clone(),
             is_newcomer: self.replica.is_newcomer(),
-            is_joining: self.replica.is_joining() || self.is_needed_spare(now),
+            is_joining,
             silent_voters: self.replica.silent_voters(now),
             quorum: self.replica.describe_quorum(now),
             slowest_commit: recorder.totals.slowest_commit.take(),
