@@ -47,13 +47,19 @@ fn restarts(random: &mut Random) -> Plan {
     while at < plan.quiet_at {
         let (other, down) = (Target::Node(random.index(5)), random.pick(&[MS, delay * 3 / 4]));
         let who = random.pick(&[Target::Leader, other]);
-        let (action, lasts) = match random.below(5) {
-            0 => (Action::Blackout { down: 2 * delay }, 2 * delay),
-            1 => (Action::Shutdown { who, down }, down),
-            _ => (crash(random, who, down), down),
-        };
-        plan.at(at, action);
-        at += lasts + 5 * SECOND;
+        match random.below(5) {
+            // `Action::Blackout` would spread the starts over more than the delay.
+            0 => {
+                for who in (0..plan.nodes()).map(Target::Node) {
+                    let down = 2 * delay + random.below(down);
+                    plan.at(at, Action::Crash { who, power: true, mid_write: None, down });
+                }
+                at += 2 * delay;
+            }
+            1 => plan.at(at, Action::Shutdown { who, down }),
+            _ => plan.at(at, crash(random, who, down)),
+        }
+        at += down + 5 * SECOND;
     }
     plan
 }
