@@ -146,7 +146,7 @@ impl<W: Workload> World<'_, W> {
     pub(super) fn start(&mut self, node: usize) {
         let machine = &mut self.machines[node];
         machine.is_starting = false;
-        if machine.process.is_some() {
+        if machine.process.is_some() || self.is_gone(node) {
             return;
         }
         let Some(voters) = self.configured_voters(node) else { return };
