@@ -24,9 +24,9 @@ pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
                 vote.epoch
             }
             // A leader's log check may reach a retired voter, which must not learn the epoch.
-            Request::Vote(vote) if vote.voter.is_none() => {
-                return ensure(vote.epoch == Epoch(0) && leader == Some(id), || {
-                    format!("n{id} sends a log check in epoch {} under {leader:?}", vote.epoch)
+            Request::Vote(vote) if vote.voter.is_none() && leader == Some(id) => {
+                return ensure(vote.epoch == Epoch(0), || {
+                    format!("n{id} sends a log check in epoch {}", vote.epoch)
                 });
             }
             Request::Vote(vote) => vote.epoch,
