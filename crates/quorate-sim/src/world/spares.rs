@@ -123,6 +123,10 @@ impl<W: Workload> World<'_, W> {
         let has_spare =
             running.iter().any(|it| *it < Pool::size(self.plan) && !voters.contains(it));
         if gone.is_none() && has_spare && !pool.stays_unchanged {
+            // A majority of the latest set must be left.
+            if self.facts.nodes[leader].voters() != set {
+                return Some("a voter change is not committed".to_owned());
+            }
             let node = self.draw(Draw::Fault, leader, self.events).pick(&voters);
             let down = self.plan.deadline() + self.settling_time();
             self.spares.as_mut()?.gone = Some(node);
