@@ -38,6 +38,8 @@ pub(crate) struct ListChange {
     is_growth: bool,
     /// The log end when this replica started.
     end: OffsetAndEpoch,
+    /// The epoch when this replica started. Records up to it may be from the previous voters.
+    epoch: Epoch,
     /// The batch before `end`. Its timestamps distinguish logs with equal offsets and epochs.
     last_batch: Option<Bytes>,
     /// Records below this offset are protected from truncation: the previous voters may have
@@ -62,6 +64,7 @@ impl Replica {
         last_change: Option<(Offset, ControlRecord)>,
     ) -> Option<Box<ListChange>> {
         let (me, end) = (self.config.node, self.log.end_and_epoch());
+        let epoch = stored.map_or(end.epoch, |state| state.epoch);
         let stored = stored.map_or(Vec::new(), |state| state.voters.clone());
         let (mut previous, led_from) = match last_change {
             // This replica may have won under the new list but committed nothing, so the record
@@ -99,6 +102,7 @@ impl Replica {
             can_fork,
             is_growth,
             end,
+            epoch,
             last_batch: None,
             kept: led_from.filter(|_| has_witness).unwrap_or(end.offset),
             verified: None,
@@ -135,7 +139,7 @@ impl Replica {
             change.is_growth
                 && !change.can_fork
                 && !change.previous.contains(&request.replica.id)
-                && request.log_end.epoch <= self.log.last_epoch()
+                && request.log_end.epoch <= self.log.last_epoch().max(change.epoch)
         })
     }
 
