@@ -7,7 +7,7 @@ use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::Role;
 
-/// What a follower has told its leader in an open stream.
+/// The acknowledgement state of a follower in an open stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Acknowledged {
     pub(crate) offset: Offset,

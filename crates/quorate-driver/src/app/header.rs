@@ -1,4 +1,4 @@
-//! What format 3 adds to a snapshot and to the progress table, and the checks of a loaded state.
+//! The format 3 header of snapshots and progress tables, and the checks of a loaded state.
 
 use std::sync::Arc;
 

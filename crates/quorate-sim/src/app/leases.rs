@@ -53,7 +53,7 @@ struct Leases(BTreeMap<u64, Duration>);
 impl App for Leases {
     /// A lease, and its length in milliseconds.
     type Command = (u64, u64);
-    /// The end of the lease, whoever holds it.
+    /// The end of the new or existing lease.
     type Reply = Duration;
 
     fn apply(&mut self, at: &Context, (lease, ms): (u64, u64)) -> Result<Duration> {

@@ -1,4 +1,4 @@
-//! What a node does with a [`Machine`] before it runs, and how a cluster's log begins.
+//! The startup checks of a [`Machine`], and the first snapshot and records of a cluster.
 
 use bytes::Bytes;
 use quorate_core::OffsetAndEpoch;

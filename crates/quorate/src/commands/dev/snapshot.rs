@@ -1,4 +1,4 @@
-//! What the nodes say at one moment.
+//! The status of all nodes at one moment.
 
 use std::time::Duration;
 
