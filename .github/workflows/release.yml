@@ -1,0 +1,48 @@
+# Builds the files and the image of a tag such as v1.2.3, and drafts its release.
+name: release
+on:
+  push:
+    tags: ['v*']
+permissions:
+  contents: read
+jobs:
+  gate:
+    uses: ./.github/workflows/ci.yml
+  build:
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    container:
+      image: rust:1.95-bookworm
+      options: --init --privileged
+    steps:
+      - uses: actions/checkout@v4
+        with: {persist-credentials: false}
+      - run: .ci/release build "$GITHUB_REF_NAME"
+        env:
+          DEBFULLNAME: ${{ github.repository_owner }}
+          DEBEMAIL: ${{ vars.DEBEMAIL || 'root@localhost' }}
+          # Overlay storage does not work on a container's own overlay.
+          STORAGE_DRIVER: vfs
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.runner }}
+          path: target/dist
+          if-no-files-found: error
+  publish:
+    needs: [gate, build]
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+      packages: write
+    steps:
+      - uses: actions/checkout@v4
+        with: {persist-credentials: false}
+      - uses: actions/download-artifact@v4
+        with: {path: target/dist, merge-multiple: true}
+      - run: .ci/release assemble "$GITHUB_REF_NAME"
+      - run: .ci/release upload "$GITHUB_REF_NAME"
+        env:
+          GH_TOKEN: ${{ github.token }}
+          IMAGE: ghcr.io/${{ github.repository }}
