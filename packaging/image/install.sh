@@ -24,10 +24,6 @@ done
 
 install -D -m 644 "$source/LICENSE" "$doc/LICENSE"
 "$source/packaging/licenses.sh" "$doc/third-party" ${kerberos:+gssapi}
-install -D -m 644 -t "$doc/third-party/glibc" \
-    /usr/share/doc/libc6/copyright /usr/share/common-licenses/LGPL-2.1
-install -D -m 644 -t "$doc/third-party/libgcc" \
-    /usr/share/doc/libgcc-s1/copyright /usr/share/common-licenses/GPL-3
 if [ -n "$kerberos" ]; then
     ldd "$binary" | grep -q libgssapi_krb5 || { echo "$binary has no Kerberos" >&2 && exit 1; }
     # The library keeps its replay cache there.
@@ -41,20 +37,12 @@ if [ -n "$kerberos" ]; then
         install -D -m 644 -t "$doc/third-party/$package" "/usr/share/doc/$package/copyright"
         echo "$package: see its copyright file" >>"$doc/third-party/README"
     done
+    "$source/packaging/libc-licenses.sh" "$doc/third-party" shared
     cat >>"$doc/third-party/README" <<END
-libgcc: GPL-3.0-or-later WITH GCC-exception-3.1
-glibc: LGPL-2.1-or-later
 
 The shared libraries are unmodified copies from Debian's packages, where their source is. The C
 library is $(ldd --version | sed -n '1s/^ldd (\(.*\)).*/\1/p').
 END
-    exit
+else
+    "$source/packaging/libc-licenses.sh" "$doc/third-party" static
 fi
-cat >>"$doc/third-party/README" <<END
-libgcc: GPL-3.0-or-later WITH GCC-exception-3.1
-glibc: LGPL-2.1-or-later
-
-The GNU C Library is linked statically and unmodified. Its source is that of the package glibc in
-$(ldd --version | sed -n '1s/^ldd (\(.*\)).*/\1/p'). To use another version of the library, run
-packaging/image/build.sh in Quorate's source on a system that has that version.
-END

@@ -25,7 +25,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
 /// Flags of `cargo xtask dist`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Build only the tarball, which needs no Debian tools.
+    /// Build only the tarball, which needs no Debian tools. Its binary is not self-contained.
     #[arg(long, conflicts_with = "check")]
     no_deb: bool,
     /// Include Kerberos. This needs libkrb5-dev, libclang-dev and pkg-config.
@@ -52,7 +52,13 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     let prefix = work.path().join(&name);
     let tarball = out.join(format!("{name}.tar.gz"));
     step("dist", "tarball", || {
-        stage(&binary, features, &prefix)?;
+        if options.kerberos || options.no_deb {
+            stage(&binary, features, &prefix)?;
+        } else {
+            stage(&binary::self_contained("dist")?, features, &prefix)?;
+            let mut licenses = Command::new(root().join("packaging/libc-licenses.sh"));
+            succeed(licenses.arg(prefix.join("share/doc/quorate/third-party")).arg("static"))?;
+        }
         let mut tar = Command::new("tar");
         tar.args(["--sort=name", "--owner=0", "--group=0", "--mode=u=rwX,go=rX", "-czf"]);
         succeed(tar.arg(&tarball).arg(&name).current_dir(&work))?;
@@ -61,6 +67,8 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     if options.no_deb {
         return Ok(format!("{} in {}", describe(&tarball)?, out.display()));
     }
+    let prefix = work.path().join("package");
+    stage(&binary, features, &prefix)?;
     let package = debian::build(&prefix, &version, work.path(), &out)
         .context("the Debian package needs dpkg-dev; --no-deb builds only the tarball")?;
     if options.kerberos {

@@ -83,7 +83,7 @@ pub fn lto_gssapi(check: &str) -> Result<PathBuf> {
 }
 
 /// Returns the images' build, which needs no shared library. It has its own target directory too.
-pub(crate) fn self_contained(check: &str) -> Result<PathBuf> {
+pub fn self_contained(check: &str) -> Result<PathBuf> {
     if let Some(path) = named_by(SELF_CONTAINED_OVERRIDE, check)? {
         return Ok(path);
     }

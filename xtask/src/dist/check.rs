@@ -13,7 +13,7 @@ use crate::demo::round_trip;
 use crate::licenses;
 use crate::step::{cargo, root, succeed};
 
-/// Checks the Debian package, and that the tarball holds the same binary.
+/// Checks the Debian package and the tarball, each with a broker.
 pub(super) fn archives(tarball: &Path, package: &Path) -> Result<String> {
     let dir = tempfile::tempdir()?;
     let dir = dir.path();
@@ -21,19 +21,22 @@ pub(super) fn archives(tarball: &Path, package: &Path) -> Result<String> {
     succeed(
         Command::new("tar").args(["--strip-components=1", "-xf"]).arg(tarball).current_dir(dir),
     )?;
-    let binary = dir.join("usr/bin/quorate");
-    ensure!(fs::read(&binary)? == fs::read(dir.join("bin/quorate"))?, "the binaries differ");
     for prefix in [dir, &dir.join("usr")] {
         let rules = prefix.join("share/quorate/monitoring/alerts.yml");
         ensure!(rules.exists(), "{} is missing", rules.display());
-        licenses::check(&binary, &prefix.join("share/doc/quorate/third-party"))?;
+        licenses::check(
+            &prefix.join("bin/quorate"),
+            &prefix.join("share/doc/quorate/third-party"),
+        )?;
         ensure!(!prefix.join("bin/java").exists(), "the launcher would hide the real Java");
     }
     for java_home in ["usr/lib/quorate", "launcher"] {
         verify_launcher(&dir.join(java_home))?;
     }
     verify_unit(dir)?;
-    serve_broker(&binary, &dir.join("etc/quorate/controller.properties"), dir)
+    let sample = dir.join("etc/quorate/controller.properties");
+    serve_broker(&dir.join("bin/quorate"), &sample, dir)?;
+    serve_broker(&dir.join("usr/bin/quorate"), &sample, &dir.join("usr"))
 }
 
 /// Checks that the package's binary links the Kerberos library, and that apt would install it.
