@@ -17,7 +17,10 @@ const TEST_CODE: [&str; 5] =
 
 /// Returns the number of quoted messages, or an error that lists those that no file contains.
 pub(super) fn check(sources: &[PathBuf]) -> Result<usize> {
-    let mut missing = Page::read(&root().join(PAGE))?.row_keys;
+    let page = fs::read_to_string(root().join(PAGE)).context(PAGE)?;
+    let mut missing = Page::parse(&page).row_keys;
+    let codes = page.lines().filter_map(|line| line.strip_prefix("### `")?.strip_suffix('`'));
+    missing.extend(codes.map(str::to_owned));
     let count = missing.len();
     ensure!(count > 0, "{PAGE} quotes no messages");
     for path in sources {
@@ -53,5 +56,6 @@ mod tests {
     fn missing_messages_are_named() {
         let error = check(&[]).expect_err("no sources").to_string();
         assert!(error.contains("\"INCONSISTENT_CLUSTER_ID\""), "{error}");
+        assert!(error.contains("\"majority-down\""), "{error}");
     }
 }
