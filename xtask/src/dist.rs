@@ -22,6 +22,13 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("zsh", "zsh/site-functions/_quorate"),
 ];
 
+/// The manual's pages on the library. They keep their paths, so that the links to them work.
+const LIBRARY_PAGES: [&str; 3] = [
+    "crates/quorate-node/src/app/guide.md",
+    "crates/quorate-driver/src/app/format.md",
+    "examples/kv/README.md",
+];
+
 /// Flags of `cargo xtask dist`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -108,6 +115,10 @@ fn stage(binary: &Path, features: &str, prefix: &Path) -> Result<()> {
         "docs",
     ];
     copy(&docs, &share.join("doc/quorate"))?;
+    for page in LIBRARY_PAGES {
+        let installed = with_parents(share.join("doc/quorate").join(page))?;
+        fs::copy(root().join(page), installed).context(page)?;
+    }
     let licenses = share.join("doc/quorate/third-party");
     succeed(Command::new(root().join("packaging/licenses.sh")).arg(licenses).arg(features))?;
     let results = ["bench/README.md", "bench/RESULTS.md", "bench/plots"];
