@@ -1,7 +1,7 @@
 //! Runs the code blocks of a page in one Bash session, with a new home directory and only loopback.
 //!
 //! Every command of an `sh` block must succeed. A `text` block lists lines that the preceding `sh`
-//! block must print. Any other block is an error.
+//! block must print. A `rust,ignore` block quotes the library's guide. Any other block is an error.
 
 use std::fmt::Write as _;
 use std::fs::{self, Permissions};
@@ -19,6 +19,8 @@ use crate::step::{cargo, root, target};
 use crate::{binary, confine};
 
 const TIMEOUT: Duration = Duration::from_secs(900);
+
+const GUIDE: &str = "crates/quorate-node/src/app/guide.md";
 
 /// The scripts of a Kafka release, which its Maven artifacts lack, and their main classes.
 const KAFKA_SCRIPTS: [(&str, &str); 5] = [
@@ -43,6 +45,7 @@ start_dev() {
     "$@" > "$SESSION/dev.out" &
     until grep -qs '^leader ' "$SESSION/dev.out"; do kill -0 $!; sleep 0.1; done
     disown
+    cat "$SESSION/dev.out"
 }
 
 cargo() {
@@ -93,10 +96,26 @@ fn script(blocks: &[Block]) -> Result<String> {
                 writeln!(script, "{{\n{text}}} > \"$SESSION/{line}.out\"")?;
             }
             "text" => {}
+            "rust,ignore" => check_excerpt(text).with_context(|| format!("line {line}"))?,
             _ => bail!("line {line}: cannot run a {language:?} block; use sh, or text for output"),
         }
     }
     Ok(script)
+}
+
+/// Checks that the lines, without comments, are in the guide's first program, which is a doctest.
+fn check_excerpt(excerpt: &str) -> Result<()> {
+    fn code(line: &str) -> &str {
+        line.split_once("//").map_or(line, |(before, _)| before).trim()
+    }
+    let blocks = Page::read(&root().join(GUIDE))?.blocks;
+    let program = blocks.iter().find(|block| block.language == "rust");
+    let mut lines = program.context("the guide has no program")?.text.lines();
+    for quoted in excerpt.lines().map(code).filter(|line| !line.is_empty()) {
+        let is_found = lines.any(|line| code(line) == quoted);
+        ensure!(is_found, "the program in {GUIDE} lacks {quoted:?}");
+    }
+    Ok(())
 }
 
 fn check_output(blocks: &[Block], dir: &Path) -> Result<()> {
@@ -105,20 +124,23 @@ fn check_output(blocks: &[Block], dir: &Path) -> Result<()> {
         if language == "sh" {
             output = fs::read_to_string(dir.join(format!("{line}.out")))
                 .with_context(|| format!("line {line}: the block did not run"))?;
-            continue;
-        }
-        let mut printed = output.lines();
-        for expected in text.lines() {
-            let is_printed = printed.any(|actual| shape(actual) == shape(expected));
-            ensure!(is_printed, "line {line}: expected {expected:?} in {output:?}");
+        } else if language == "text" {
+            let mut printed = output.lines();
+            for expected in text.lines() {
+                let is_printed = printed.any(|actual| shape(actual) == shape(expected));
+                ensure!(is_printed, "line {line}: expected {expected:?} in {output:?}");
+            }
         }
     }
     Ok(())
 }
 
 /// Masks what differs between runs in a field of `quorum describe`: ids, and all numbers but the
-/// count of tolerated failures.
+/// count of tolerated failures. The numbers in the leader line of `dev` differ too.
 fn shape(line: &str) -> String {
+    if line.starts_with("leader node=") {
+        return line.replace(|c: char| c.is_ascii_digit(), "");
+    }
     let is_field =
         line.split_once(":  ").is_some_and(|(name, _)| name.chars().all(char::is_alphabetic));
     if !is_field || line.starts_with("FailuresTolerated:") {
@@ -182,6 +204,8 @@ mod tests {
     fn no_block_or_failure_is_skipped() {
         for page in [
             "No commands.",
+            "```rust,ignore\nnot_in_the_guide();\n```",
+            "```sh\necho leader node=1\n```\n```text\nleader node=1 epoch=1\n```",
             "    true",
             "```console\ntrue\n```",
             "```sh\nfalse | cat\ntrue\n```",
