@@ -45,7 +45,12 @@ fn render() -> String {
     page += "\n## From JMX names\n";
     for ((domain, kind), rows) in groups {
         page += &format!("\n### `{domain}:type={kind}`\n\n| Kafka | Quorate |\n|---|---|\n");
-        page.extend(rows.iter().map(|(name, ours)| format!("| `{name}` | {ours} |\n")));
+        // Neighbours with one meaning, such as a rate and its total, share a row.
+        let rows: Vec<(&str, String)> = rows.into_iter().collect();
+        for same in rows.chunk_by(|a, b| a.1 == b.1) {
+            let names: Vec<&str> = same.iter().map(|row| row.0).collect();
+            page += &format!("| `{}` | {} |\n", names.join("`, `"), same[0].1);
+        }
     }
     page
 }
