@@ -1,5 +1,5 @@
 //! Prepares the space after the end of a busy log, so that a sync has less file metadata to write.
-//! `docs/adr/0010-room-ahead-of-many-appends.md` has the measurements.
+//! `docs/adr/0010-room-ahead-of-many-appends.md` has the reasons.
 
 use std::ops::{Range, RangeInclusive};
 
