@@ -61,9 +61,6 @@ pub(crate) struct Options {
     /// The directory of the run, for the confined copy of this process.
     #[arg(long, hide = true, requires_all = ["binary", "seed"])]
     confined: Option<PathBuf>,
-    /// The node whose delaying proxy this copy of the process is.
-    #[arg(long, hide = true, requires = "round_trip_ms", value_parser = clap::value_parser!(u8).range(1..=5))]
-    proxy_of: Option<u8>,
 }
 
 /// The faults of a run.
@@ -108,9 +105,6 @@ struct Verdict {
 }
 
 pub(crate) fn run(options: &Options) -> Result<String> {
-    if let (Some(node), Some(ms)) = (options.proxy_of, options.plan.round_trip_ms) {
-        return delay::serve(node, ms);
-    }
     if let (Some(dir), Some(binary), Some(seed)) =
         (&options.confined, &options.binary, options.seed)
     {
@@ -171,7 +165,7 @@ fn run_confined(dir: &Path, binary: &Path, seed: u64, plan: &Plan) -> Result<Sum
 /// Runs the cluster and its clients. This is the work of the confined process.
 fn record(dir: &Path, binary: &Path, seed: u64, plan: &Plan, summary: &mut Summary) -> Result<()> {
     network::create()?;
-    let _proxies = plan.round_trip_ms.map(|ms| delay::start(dir, ms)).transpose()?;
+    plan.round_trip_ms.map_or(Ok(()), delay::start)?;
     let mut cluster = Cluster::start(binary, dir)?;
     cluster.wait_until_healthy()?;
     plan.round_trip_ms.map_or(Ok(()), delay::check)?;

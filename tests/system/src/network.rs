@@ -2,11 +2,16 @@
 //! every node during a partition.
 
 use std::fmt::Write as _;
+use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::fd::AsFd;
 use std::process::Command;
+use std::thread;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use quorate_testkit::stdout_of;
+use quorate_testkit::{DelayedLink, stdout_of};
+use rustix::thread::move_into_link_name_space;
 use serde_json::Value;
 
 /// The ids of the nodes.
@@ -89,6 +94,30 @@ pub fn command(node: u8) -> Command {
     let mut command = Command::new("nsenter");
     command.arg(format!("--net=/run/netns/node{node}"));
     command
+}
+
+/// Adds a round trip to the Raft connections that `senders` open to a node, until this process ends.
+///
+/// The node's namespace redirects them to a proxy on a second address, so the kernel needs no
+/// `netem`. Their source address and port stay the same, so the rules of a partition still match.
+pub fn delay(node: u8, senders: &[u8], round_trip: Duration) -> Result<()> {
+    let address = raft_address(node + 100);
+    let proxy = address.ip().to_string();
+    stdout_of(command(node).args(["ip", "address", "add", &proxy, "dev", "lo"]))?;
+    let senders = Vec::from_iter(senders.iter().map(|it| ip(*it).to_string())).join(",");
+    let rules = format!(
+        "add table delay; add chain delay raft {{ type nat hook prerouting priority -100; }}; \
+         add rule delay raft iifname eth0 ip saddr {{ {senders} }} tcp dport {RAFT_PORT} dnat to {proxy}"
+    );
+    stdout_of(command(node).args(["nft", &rules]))
+        .context("a delay needs a kernel with NAT for nftables")?;
+    let namespace = File::open(format!("/run/netns/node{node}"))?;
+    // The proxy's threads inherit the namespace of this one.
+    let starter = thread::spawn(move || {
+        move_into_link_name_space(namespace.as_fd(), None)?;
+        DelayedLink::start(address, raft_address(node), round_trip).map(std::mem::forget)
+    });
+    Ok(starter.join().ok().context("the start of the proxy panicked")??)
 }
 
 /// Cuts links, each given as (sender, receiver).
