@@ -2,9 +2,11 @@
 //!
 //! A confined process starts the [`site`]. Each round injects up to three overlapping [`faults`]
 //! from the [`schedule`], ends them, and waits until every node and partition has recovered. The
-//! clients never pause, and everything that they were promised is checked at the end.
+//! clients never pause, and everything that they were promised is checked at the end. Meanwhile,
+//! [`plans`] move their partitions.
 
 mod faults;
+mod plans;
 mod plant;
 mod schedule;
 mod site;
@@ -73,14 +75,19 @@ fn run(stage: &Stage) -> Result<()> {
     let flags = fs::read(stage.binary.with_file_name(FLAGS_FILE))?;
     let (duration, seed, is_planted): (Option<u64>, u64, bool) = serde_json::from_slice(&flags)?;
     let size = if duration.is_none() || is_planted { Size::SMALL } else { Size::REAL };
-    let mut site = stage.step_for("start", || Ok((Site::start(stage, size)?, String::new())))?;
+    // The planted election needs a broker that has every partition.
+    let mut site =
+        stage.step_for("start", || Ok((Site::start(stage, size, !is_planted)?, String::new())))?;
     let schedule = duration.map(Duration::from_secs).map_or_else(Schedule::quick, Schedule::timed);
     let start = Instant::now();
     let counts = Injector::new(&mut site, schedule, seed).run()?;
     let seconds = start.elapsed().as_secs();
     let summary = match is_planted {
         true => plant::run(stage, &mut site)?,
-        false => format!("{} faults in {seconds} s, {}", counts.total(), site.verify(stage)?),
+        false => {
+            stage.step("plans", || site.finish_plan())?;
+            format!("{} faults in {seconds} s, {}", counts.total(), site.verify(stage)?)
+        }
     };
     if duration >= Some(LONG_RUN_SECONDS) {
         let missing = counts.missing();

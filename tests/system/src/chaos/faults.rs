@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 use quorate_admin::{Admin, VoterChange, block_on};
-use quorate_testkit::{Description, Process, Signal};
+use quorate_testkit::{Description, Process, Signal, wait_for};
 
 use super::schedule::Kind::{self, *};
 use super::schedule::{Counts, Schedule, State};
-use super::site::{BROKERS, CONTROLLERS, RECOVERY_TIMEOUT, Site, all_nodes};
+use super::site::{CONTROLLERS, HEAL_AFTER, NEW_BROKER, RECOVERY_TIMEOUT, REPLACE_AFTER, Site};
 use crate::case::name_of;
 use crate::damage::Damage;
 use crate::network::{self, Cut};
@@ -25,6 +25,8 @@ enum Undo {
     Heal,
     AwaitShutdown(i32, Process),
     AwaitVoterChange(JoinHandle<Result<()>>),
+    AwaitReplacement(i32),
+    AwaitHealing(i32),
 }
 
 pub(super) struct Injector<'a> {
@@ -67,6 +69,7 @@ impl<'a> Injector<'a> {
     }
 
     fn round(&mut self, round: u32) -> Result<()> {
+        let plan = self.site.keep_moving()?;
         let mut quorum = self.site.cluster.wait_for_leader(0)?;
         let java = self.site.java_controllers();
         let state = State {
@@ -76,7 +79,7 @@ impl<'a> Injector<'a> {
         };
         let Description { leader, epoch, voters, .. } = &quorum;
         self.say(&format!(
-            "round {round}: leader {leader}, epoch {epoch}, voters {voters:?}, Java {java:?}"
+            "round {round}: leader {leader}, epoch {epoch}, voters {voters:?}, Java {java:?}, {plan}"
         ));
         self.taken.clear();
         let mut active = Vec::new();
@@ -93,8 +96,12 @@ impl<'a> Injector<'a> {
         // The longer faults outlast a broker's session and the lag limit of a replica.
         self.sleep(1000, 16_000);
         let mut active = self.random.shuffled(active);
-        // These two cannot finish while another fault stops the quorum.
-        active.sort_by_key(|(kind, _)| matches!(kind, BrokerShutdown | AddVoter | RemoveVoter));
+        // These cannot finish while another fault stops the quorum, nor healing without a broker.
+        active.sort_by_key(|(kind, _)| match kind {
+            BrokerShutdown | AddVoter | RemoveVoter | DeadVoter => 1,
+            DeadBroker => 2,
+            _ => 0,
+        });
         for (kind, undo) in active {
             match self.end(undo).with_context(|| format!("the end of {}", name_of(&kind)))? {
                 true => self.counts.add(kind),
@@ -133,6 +140,23 @@ impl<'a> Injector<'a> {
                     return Ok(None);
                 }
                 Undo::Nothing
+            }
+            DeadVoter => {
+                self.site.kill(&victims)?;
+                thread::sleep(REPLACE_AFTER - Duration::from_secs(1));
+                *quorum = self.site.cluster.wait_for_leader(0)?;
+                Undo::AwaitReplacement(victim)
+            }
+            DeadBroker => {
+                let brokers = block_on(self.admin.brokers())?.view.brokers;
+                if !brokers.iter().any(|it| it.broker_id == victim && it.leaderships > 0) {
+                    return Ok(None);
+                }
+                self.site.kill(&victims)?;
+                thread::sleep(HEAL_AFTER);
+                self.site.wait_for_healing()?;
+                *quorum = self.site.cluster.wait_for_leader(0)?;
+                Undo::AwaitHealing(victim)
             }
             AddVoter | RemoveVoter => {
                 let (admin, delay) = (self.admin.clone(), self.millis(0, 4000));
@@ -182,7 +206,7 @@ impl<'a> Injector<'a> {
     fn choose(&mut self, kind: Kind, quorum: &Description) -> Vec<i32> {
         let java = self.site.java_controllers();
         let is_free = |id: &i32| !self.taken.contains(id);
-        let brokers = self.random.shuffled(BROKERS.into_iter().filter(is_free));
+        let brokers = self.random.shuffled(self.site.brokers.iter().copied().filter(is_free));
         let mut voters = self.random.shuffled(quorum.voters.iter().copied().filter(is_free));
         if self.random.one_in(2) {
             voters.sort_by_key(|id| *id != quorum.leader);
@@ -203,18 +227,19 @@ impl<'a> Injector<'a> {
                 return self.random.shuffled(observers).into_iter().take(1).collect();
             }
             RemoveVoter => return voters.into_iter().take(1).collect(),
-            DamagedDisk => (voters, 1),
+            DamagedDisk | DeadVoter => (voters, 1),
+            DeadBroker => (vec![NEW_BROKER], 1),
             DeletedQuorumState => (voters, self.random.pick(&[1, usize::MAX])),
             ControllerKill => (voters, self.random.pick(&[1, 1, 2, usize::MAX])),
             ControllerPause => (voters, self.random.pick(&[1, 1, 2])),
             BrokerKill => (brokers, self.random.pick(&[1, 1, 1, 2])),
             BrokerPause | BrokerShutdown => (brokers, 1),
-            Blackout => (all_nodes().filter(is_free).collect(), usize::MAX),
+            Blackout => (self.site.all_nodes().filter(is_free).collect(), usize::MAX),
             ControllerIsolation => return vec![quorum.leader],
-            BrokerIsolation => return vec![self.random.pick(&BROKERS)],
-            Split => return self.random.shuffled(all_nodes())[..4].to_vec(),
+            BrokerIsolation => return vec![self.random.pick(&self.site.brokers)],
+            Split => return self.random.shuffled(self.site.all_nodes())[..4].to_vec(),
             OneWayPartition | Refusal => {
-                let broker = self.random.pick(&BROKERS);
+                let broker = self.random.pick(&self.site.brokers);
                 return vec![self.random.pick(&[quorum.leader, broker])];
             }
         };
@@ -225,7 +250,7 @@ impl<'a> Injector<'a> {
 
     /// Separates some nodes from others. Clients still reach all of them.
     fn partition(&mut self, kind: Kind, side: &[i32]) -> Result<String> {
-        let mut others: Vec<i32> = all_nodes().filter(|id| !side.contains(id)).collect();
+        let mut others: Vec<i32> = self.site.all_nodes().filter(|id| !side.contains(id)).collect();
         if kind == BrokerIsolation && self.random.one_in(2) {
             others = CONTROLLERS.into();
         }
@@ -258,6 +283,18 @@ impl<'a> Injector<'a> {
             Undo::Heal => return Ok(network::heal()? > 0),
             Undo::AwaitShutdown(id, mut process) => {
                 process.wait(RECOVERY_TIMEOUT)?;
+                self.site.restart(id)?;
+            }
+            Undo::AwaitReplacement(id) => {
+                wait_for(&format!("the replacement of voter {id}"), RECOVERY_TIMEOUT, || {
+                    thread::sleep(Duration::from_millis(200));
+                    let now = self.site.cluster.describe()?;
+                    Ok(now.filter(|it| it.voters.len() >= 3 && !it.voters.contains(&id)))
+                })?;
+                self.site.restart(id)?;
+            }
+            Undo::AwaitHealing(id) => {
+                self.site.wait_until_healed()?;
                 self.site.restart(id)?;
             }
             Undo::AwaitVoterChange(thread) => {

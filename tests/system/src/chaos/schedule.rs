@@ -18,6 +18,10 @@ pub(super) enum Kind {
     JavaLeaves,
     /// A Java voter becomes the active controller.
     JavaLeads,
+    /// A voter stays dead until it is replaced. The other faults begin with the swap.
+    DeadVoter,
+    /// The new broker stays dead until its replicas are rebuilt. The other faults interrupt that.
+    DeadBroker,
     /// A Quorate leader hands over to another Quorate voter.
     Transfer,
     AddVoter,
@@ -74,7 +78,10 @@ impl Kind {
     fn is_possible(self, state: State) -> bool {
         match self {
             // Java has no protection against lost data.
-            JavaJoins | DamagedDisk | DeletedQuorumState => state.java_controllers == 0,
+            JavaJoins | DeletedQuorumState => state.java_controllers == 0,
+            // A removal by hand can coincide with an automatic one, which leaves two voters.
+            DamagedDisk | DeadVoter => state.java_controllers == 0 && state.voters >= 3,
+            DeadBroker => state.java_controllers == 0,
             JavaLeaves => state.java_controllers > 0,
             JavaLeads => state.java_voters > 0,
             AddVoter => state.voters < 5,
@@ -88,7 +95,7 @@ impl Kind {
             (a.contains(&self) && b.contains(&other)) || (b.contains(&self) && a.contains(&other))
         };
         let partitions = [ControllerIsolation, BrokerIsolation, Split, OneWayPartition, Refusal];
-        let changes = [AddVoter, RemoveVoter];
+        let changes = [AddVoter, RemoveVoter, DeadVoter];
         self == other
             || (self.comes_first() && other.comes_first())
             || either(&partitions, &partitions)

@@ -1,4 +1,4 @@
-//! Five controllers and three brokers with mutual TLS, each in a network namespace of its own.
+//! Five controllers and four brokers with mutual TLS, each in a network namespace of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -27,7 +27,16 @@ use crate::size::{Connections, Greeting, KEEP_IDLE_CONNECTIONS, Size, TOPIC_PREF
 
 /// The first three are the initial voters.
 pub(super) const CONTROLLERS: [i32; 5] = [1, 2, 3, 4, 5];
+/// These begin with all partitions, and have the client connections.
 pub(super) const BROKERS: [i32; 3] = [11, 12, 13];
+pub(super) const NEW_BROKER: i32 = 14;
+
+/// The round trip between controllers whose ids differ modulo three, as in three zones.
+const ROUND_TRIP: Duration = Duration::from_millis(10);
+
+/// The times after which the leader replaces a dead voter, and a dead broker's replicas.
+pub(super) const REPLACE_AFTER: Duration = Duration::from_secs(30);
+pub(super) const HEAL_AFTER: Duration = Duration::from_secs(90);
 
 /// The limit for each step of a recovery.
 pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(300);
@@ -58,18 +67,17 @@ const CLIENT: &str = "security.protocol=SSL\n\
     delivery.timeout.ms=1800000\n\
     max.block.ms=1800000\n";
 
-pub(super) fn all_nodes() -> impl Iterator<Item = i32> {
-    CONTROLLERS.into_iter().chain(BROKERS)
-}
-
 pub(super) struct Site {
     pub(super) cluster: ProcessCluster,
+    pub(super) binary: PathBuf,
+    pub(super) brokers: Vec<i32>,
     pub(super) clients: Clients,
     /// The topics of the messages and of the transactions.
     pub(super) topics: [String; 2],
     connections: Vec<Connections>,
     /// The number of damaged disks that needed a repair.
     pub(super) repairs: u32,
+    pub(super) rounds_with_plan: u32,
     specs: Specs,
     /// The controllers that may be under repair.
     damaged: BTreeSet<i32>,
@@ -87,7 +95,7 @@ impl Specs {
     fn controller(&self, id: i32, is_java: bool) -> Result<NodeSpec> {
         let spec = match is_java {
             true => NodeSpec::java(&self.release).properties(SMALL_JVM),
-            false => NodeSpec::quorate().properties(QUORATE),
+            false => NodeSpec::quorate().properties(QUORATE).properties(&automation()),
         };
         self.place(id, spec.properties(CONTROLLER))
     }
@@ -112,14 +120,29 @@ impl Specs {
     }
 }
 
+/// Returns the properties for spares and healing.
+fn automation() -> String {
+    let pool = network::NODES.map(|id| format!("{id}@{}", network::raft_address(id))).join(",");
+    format!(
+        "quorate.voters.pool={pool}\nquorate.voters.count=3\n\
+         quorate.voters.replace.after.ms={}\nquorate.broker.heal.after.ms={}\n",
+        REPLACE_AFTER.as_millis(),
+        HEAL_AFTER.as_millis()
+    )
+}
+
 fn host(id: i32) -> Result<String> {
     Ok(network::ip(id.try_into()?).to_string())
 }
 
 impl Site {
     /// Starts the cluster and the clients.
-    pub(super) fn start(stage: &Stage, size: Size) -> Result<Site> {
+    pub(super) fn start(stage: &Stage, size: Size, has_new_broker: bool) -> Result<Site> {
         size.reserve_files()?;
+        for node in network::NODES {
+            let far = network::NODES.into_iter().filter(|other| other % 3 != node % 3);
+            network::delay(node, &Vec::from_iter(far), ROUND_TRIP)?;
+        }
         let (release, authority) = (Release::installed(KAFKA)?, Authority::new("ca")?);
         let specs = Specs { release, authority, dir: stage.dir.clone() };
         let Specs { release, authority, dir } = &specs;
@@ -127,17 +150,30 @@ impl Site {
         let builder = stage.builder().release(release).initial_voters(3);
         let mut cluster = builder.controllers(controllers.collect::<Result<Vec<_>>>()?).start()?;
         cluster.set_connector(pki::connector(&authority.issue("admin")?, authority.pem())?);
-        for id in BROKERS {
+        let brokers =
+            Vec::from_iter(BROKERS.into_iter().chain(has_new_broker.then_some(NEW_BROKER)));
+        for &id in &brokers {
             network::add(id.try_into()?)?;
             cluster.add_broker(id, specs.broker(id)?)?;
             cluster.start(id)?;
         }
         let properties = CLIENT.to_owned() + &pki::store_properties(dir, 0, authority)?;
-        let brokers = cluster.bootstrap_servers();
-        let clients = Clients::start_with(release, dir, &brokers, &properties, RECOVERY_TIMEOUT)?;
+        let servers = cluster.bootstrap_servers();
+        let clients = Clients::start_with(release, dir, &servers, &properties, RECOVERY_TIMEOUT)?;
         let (topics, connections, damaged, runs) = Default::default();
-        let mut site =
-            Site { cluster, clients, topics, connections, repairs: 0, specs, damaged, runs };
+        let mut site = Site {
+            cluster,
+            binary: stage.binary.clone(),
+            brokers,
+            clients,
+            topics,
+            connections,
+            repairs: 0,
+            rounds_with_plan: 0,
+            specs,
+            damaged,
+            runs,
+        };
         site.wait_for_brokers(&BROKERS)?;
         site.topics = size.create_topics(&site.cluster, BROKERS)?;
         for id in BROKERS {
@@ -149,6 +185,10 @@ impl Site {
         site.clients.execute(&format!("start-persistent {}", site.topics.join(" ")))?;
         site.wait_until_recovered()?;
         Ok(site)
+    }
+
+    pub(super) fn all_nodes(&self) -> impl Iterator<Item = i32> + use<> {
+        CONTROLLERS.into_iter().chain(self.brokers.clone())
     }
 
     pub(super) fn java_controllers(&self) -> Vec<i32> {
@@ -214,7 +254,7 @@ impl Site {
     pub(super) fn wait_until_recovered(&mut self) -> Result<()> {
         let mut wait = || {
             self.wait_for_controllers()?;
-            self.wait_for_brokers(&BROKERS)?;
+            self.wait_for_brokers(&self.brokers.clone())?;
             self.clients.wait_for_all_partitions()?;
             self.wait_for_full_isrs()?;
             self.connections.iter().try_for_each(Connections::wait_until_open)?;
@@ -286,7 +326,7 @@ impl Site {
         stage.step("replicas", || self.compare_replicas())?;
         stage.step("logs", || {
             self.cluster.check()?;
-            all_nodes().try_for_each(|id| self.check_log(id))?;
+            self.all_nodes().try_for_each(|id| self.check_log(id))?;
             Ok(format!("{} repairs", self.repairs))
         })?;
         Ok(format!("messages: {messages}; {transactions}"))
@@ -298,9 +338,12 @@ impl Site {
         let mut bytes = 0;
         for topic in &self.topics {
             for name in (0..PARTITIONS).map(|partition| format!("{topic}-{partition}")) {
-                let disks = BROKERS.into_iter().flat_map(|id| self.specs.disks(id));
-                let disks: Vec<_> = disks.filter(|disk| disk.join(&name).exists()).collect();
-                ensure!(disks.len() == BROKERS.len(), "{name} is in {disks:?}");
+                // A broker removes its copy shortly after a move.
+                let disks = wait_for(&format!("three copies of {name}"), RECOVERY_TIMEOUT, || {
+                    let disks = self.brokers.iter().flat_map(|id| self.specs.disks(*id));
+                    let disks = Vec::from_iter(disks.filter(|disk| disk.join(&name).exists()));
+                    Ok((disks.len() == BROKERS.len()).then_some(disks))
+                })?;
                 let what = format!("the replicas of {name} to end at the same offset");
                 let (replicas, end) = wait_for(&what, RECOVERY_TIMEOUT, || {
                     let replicas = disks.iter().map(|disk| Log::load(&disk.join(&name)));
@@ -317,6 +360,6 @@ impl Site {
             let is_used = names.any(|name| name.to_string_lossy().starts_with(TOPIC_PREFIX));
             ensure!(is_used, "{} has no replica", disk.display());
         }
-        Ok(format!("{bytes} equal bytes on each broker"))
+        Ok(format!("{bytes} equal bytes on each replica"))
     }
 }
