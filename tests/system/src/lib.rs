@@ -5,6 +5,7 @@
 
 #![allow(missing_docs, reason = "only xtask uses these items")]
 
+mod arm64;
 pub mod binary;
 pub mod case;
 mod chaos;
@@ -86,6 +87,8 @@ pub enum Group {
     Secure(secure::Options),
     /// Runs real brokers and clients under a random mix of all faults, and checks every message.
     Chaos(chaos::Options),
+    /// Builds for arm64, and runs an emulated controller in a quorum with native ones.
+    Arm64,
 }
 
 impl Group {
@@ -111,6 +114,7 @@ impl Group {
             Group::Drills(options) => drills::cases(&options),
             Group::Secure(options) => secure::cases(&options),
             Group::Chaos(options) => vec![chaos::case(options)],
+            Group::Arm64 => vec![arm64::case()],
         }
     }
 }

@@ -105,3 +105,14 @@ fn describe(command: &Command) -> String {
     let words = std::iter::once(program).chain(command.get_args());
     words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
 }
+
+/// Installs Rust's standard library for another platform, if it is missing.
+pub fn add_rust_target(name: &str) -> Result<()> {
+    let mut rustc = Command::new("rustc");
+    rustc.current_dir(root()).args(["--print", "target-libdir", "--target", name]);
+    if Path::new(String::from_utf8(output(&mut rustc)?)?.trim()).exists() {
+        return Ok(());
+    }
+    succeed(Command::new("rustup").current_dir(root()).args(["target", "add", name]))
+        .with_context(|| format!("install Rust's standard library for {name}"))
+}
