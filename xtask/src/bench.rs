@@ -12,7 +12,6 @@ mod kv;
 mod outage;
 mod results;
 mod sizing;
-mod snapshot;
 mod soak;
 
 use anyhow::Result;
@@ -47,8 +46,6 @@ enum What {
     Sizing(sizing::Options),
     /// Checks that the controller's memory, file descriptors and disk use level off under churn.
     Soak(soak::Options),
-    /// Measures creating, transferring and loading large snapshots, and checks log retention.
-    Snapshot(snapshot::Options),
 }
 
 /// Runs the one that was asked for.
@@ -64,6 +61,5 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         What::Outage(options) => outage::run(options),
         What::Sizing(options) => sizing::run(options),
         What::Soak(options) => soak::run(options),
-        What::Snapshot(options) => snapshot::run(options),
     }
 }

@@ -1,5 +1,6 @@
 //! A node of `examples/counters` joins a cluster with a large state on disk, over a link at twice
 //! the write rate. It must catch up with one download, and no node may hold the state in memory.
+//! Both voters then create snapshots without an election, and one rebuilds its state from its own.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,8 +12,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use quorate_admin::{Endpoint, block_on, create_snapshot};
+use quorate_rpc::create_snapshot::SnapshotOutcome;
 use quorate_storage::LOG_DIR;
-use quorate_testkit::{Process, SlowLink, TIMEOUT, free_port, stdout_of, usage};
+use quorate_testkit::{
+    End, Probe, Process, SlowLink, TIMEOUT, free_port, stdout_of, usage, wait_for,
+};
 
 use crate::case::{Case, Stage};
 use crate::step::{cargo, succeed, target};
@@ -20,7 +24,7 @@ use crate::step::{cargo, succeed, target};
 /// Flags of `cargo xtask large-join`.
 #[derive(Args, Clone)]
 pub(crate) struct Options {
-    /// The size of the state. The check needs about twelve times as much disk space.
+    /// The size of the state. The check needs about fifteen times as much disk space.
     #[arg(long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(64..))]
     state_mib: u32,
     /// The rate of the link. Writes have half of it.
@@ -53,17 +57,16 @@ fn run(stage: &Stage, options: &Options) -> Result<String> {
         Node::start(&binary, stage.dir.join("1"), ["format", &slow], &[&listen, &slow])?;
     let mut files =
         Files { path: stage.dir.join("file"), count: state.div_ceil(FILE_BYTES), puts: 0 };
-    let endpoint = Endpoint::new("127.0.0.1", port);
-    let snapshot = || block_on(create_snapshot(&endpoint, TIMEOUT * 5, TIMEOUT / 10, |_, _| {}));
     stage.step("fill", || {
         (0..files.count).try_for_each(|_| files.put(&mut leader))?;
-        let bytes = snapshot()?.bytes;
+        let bytes = snapshot(port)?;
         ensure!(bytes >= state as u64, "the snapshot has only {bytes} bytes");
         Ok(format!("a snapshot of {} MiB", bytes >> 20))
     })?;
 
-    let mut joiner =
-        Node::start(&binary, stage.dir.join("2"), ["join", "2"], &[&second, &second, &slow])?;
+    let first_epoch = epoch(port)?;
+    let addresses: [&str; 3] = [&second, &second, &slow];
+    let mut joiner = Node::start(&binary, stage.dir.join("2"), ["join", "2"], &addresses)?;
     joiner.process.send_line(&format!("voter 2 {second}"))?;
     let (started, mut directory) = (Instant::now(), 0);
     let per_put = Duration::from_secs_f64(2.0 * FILE_BYTES as f64 / f64::from(rate));
@@ -81,7 +84,7 @@ fn run(stage: &Stage, options: &Options) -> Result<String> {
                 && snapshots.len() < 3
                 && link.carried() > (snapshots.len() * 2 + 1) * state / 5
             {
-                snapshots.push(scope.spawn(snapshot));
+                snapshots.push(scope.spawn(move || snapshot(port)));
             }
             directory = directory.max(size_of(&leader.dir.join("raft").join(LOG_DIR))?);
             let due = per_put * u32::try_from(files.puts - files.count)?;
@@ -102,17 +105,30 @@ fn run(stage: &Stage, options: &Options) -> Result<String> {
     ensure!(carried < written + state + state / 8, "{carried} bytes: the download was repeated");
     ensure!(directory < MAX_DIRECTORY_FACTOR * state, "the leader kept {directory} bytes");
     stage.step("compare", || files.compare(&mut joiner))?;
+    stage.step("snapshots on both voters", || {
+        files.put(&mut leader)?;
+        thread::scope(|scope| -> Result<()> {
+            for request in [port, second_port].map(|it| scope.spawn(move || snapshot(it))) {
+                while !request.is_finished() {
+                    files.put(&mut leader)?;
+                    thread::sleep(per_put);
+                }
+                request.join().ok().context("the snapshot request panicked")??;
+            }
+            Ok(())
+        })?;
+        ensure!(epoch(port)? == first_epoch, "there was an election after epoch {first_epoch}");
+        Ok("no election, and no failed write".to_owned())
+    })?;
 
-    let mut memory = Vec::new();
-    for (name, node) in [("leader", &mut leader), ("joiner", &mut joiner)] {
-        // The kernel's peak includes the anonymous memory between two samples.
-        let peak = node.sample()?.peak_kib >> 10;
-        ensure!(peak <= MAX_RESIDENT_MIB, "the {name} had {peak} MiB resident");
-        memory.push(format!(
-            "{name}_anonymous_mib={} {name}_peak_mib={peak}",
-            node.anonymous_kib >> 10
-        ));
-    }
+    let memory = [leader.check_memory("leader")?, joiner.check_memory("joiner")?];
+    stage.step("restart without the database", || {
+        joiner.process.end(End::Kill)?;
+        fs::remove_file(joiner.dir.join("counters.redb"))?;
+        let mut restarted = Node::open(&binary, joiner.dir, &addresses)?;
+        files.compare(&mut restarted)?;
+        restarted.check_memory("joiner")
+    })?;
     Ok(format!(
         "state_mib={} seconds={seconds:.0} written_mib={} carried_mib={} snapshots={snapshots} \
          directory_mib={} {}",
@@ -122,6 +138,24 @@ fn run(stage: &Stage, options: &Options) -> Result<String> {
         directory >> 20,
         memory.join(" ")
     ))
+}
+
+/// Requests a snapshot from a node, and returns its size.
+fn snapshot(port: u16) -> Result<u64> {
+    let endpoint = Endpoint::new("127.0.0.1", port);
+    wait_for("the end of an automatic snapshot", TIMEOUT * 5, || {
+        match block_on(create_snapshot(&endpoint, TIMEOUT * 5, TIMEOUT / 10, |_, _| {})) {
+            Ok(created) => Ok(Some(created.bytes)),
+            Err(error) => match error.snapshot_response().map(|it| &it.outcome) {
+                Some(SnapshotOutcome::UnderWay) => Ok(None),
+                _ => Err(error.into()),
+            },
+        }
+    })
+}
+
+fn epoch(leader_port: u16) -> Result<i32> {
+    Ok(Probe::new(leader_port).describe()?.context("the first node no longer leads")?.epoch)
 }
 
 fn build(stage: &Stage) -> Result<PathBuf> {
@@ -155,6 +189,10 @@ impl Node {
         addresses: &[&str],
     ) -> Result<Node> {
         stdout_of(Command::new(binary).arg(prepare).arg(&dir).arg(argument))?;
+        Node::open(binary, dir, addresses)
+    }
+
+    fn open(binary: &Path, dir: PathBuf, addresses: &[&str]) -> Result<Node> {
         let mut command = Command::new(binary);
         command.arg("node").arg(&dir).args(addresses);
         let mut process = Process::start_piped("counters", &mut command, &dir.join("log"))?;
@@ -166,6 +204,13 @@ impl Node {
         let usage = usage::of(self.process.id())?;
         self.anonymous_kib = self.anonymous_kib.max(usage.anonymous_kib);
         Ok(usage)
+    }
+
+    fn check_memory(&mut self, name: &str) -> Result<String> {
+        // The kernel's peak includes the anonymous memory between two samples.
+        let peak = self.sample()?.peak_kib >> 10;
+        ensure!(peak <= MAX_RESIDENT_MIB, "the {name} had {peak} MiB resident");
+        Ok(format!("{name}_anonymous_mib={} {name}_peak_mib={peak}", self.anonymous_kib >> 10))
     }
 
     /// Sends `put` or `get` for a file.

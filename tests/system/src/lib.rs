@@ -34,6 +34,7 @@ mod page;
 mod partitions;
 mod properties;
 pub mod random;
+mod retention;
 pub mod secure;
 pub mod size;
 pub mod step;
@@ -70,6 +71,8 @@ pub enum Group {
     Kubernetes(kubernetes::Options),
     /// Joins a node to a library cluster with a large state on disk, over a slow link.
     LargeJoin(large_join::Options),
+    /// Checks that log directories stay within their limits under writes at full speed.
+    Retention,
     /// Runs a Kafka broker on three Quorate controllers, and kills the active one.
     Demo(demo::Options),
     /// Checks the memory of three controllers that hold a million partitions.
@@ -106,6 +109,7 @@ impl Group {
             Group::Interop(options) => interop::cases(options),
             Group::Kubernetes(options) => kubernetes::cases(options),
             Group::LargeJoin(options) => vec![large_join::case(options)],
+            Group::Retention => vec![retention::case()],
             Group::Demo(options) => vec![demo::case(&options)],
             Group::Partitions(options) => vec![partitions::case(options)],
             Group::Monitoring(options) => monitoring::cases(options),

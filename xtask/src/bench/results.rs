@@ -34,7 +34,7 @@ pub(super) struct Section {
 pub(super) const WHOLE: Section =
     Section { command: "", name: None, omitted: &[], medians: &[], has_ratios: false };
 
-const SECTIONS: [Section; 10] = [
+const SECTIONS: [Section; 9] = [
     Section {
         command: "outage --pause-ms 50 --broker-opts=-XX:TieredStopAtLevel=1",
         omitted: &[
@@ -83,30 +83,6 @@ const SECTIONS: [Section; 10] = [
     Section {
         command: "failover --systems quorate,quorate-tls,kafka,java1,java2,paused",
         omitted: &["Epochs", "First acknowledgement, ms"],
-        ..WHOLE
-    },
-    Section {
-        command: "snapshot --what transfer,start",
-        omitted: &[
-            "MB/s",
-            "Download speed relative to `cp`",
-            "Startup to last chunk, s",
-            "Startup to snapshot installed, s",
-            "Startup to snapshot loaded, s",
-            "Sequential p50",
-            "Sequential p99",
-            "Records",
-            "`cat`, MB/s",
-            "Relative to `cat`",
-            "Time to snapshot loaded, s",
-        ],
-        medians: &[
-            "Peak MiB",
-            "Peak leader memory, MiB",
-            "Peak follower memory, MiB",
-            "p50",
-            "Max",
-        ],
         ..WHOLE
     },
     Section { command: "balance", omitted: &["Moves"], ..WHOLE },
