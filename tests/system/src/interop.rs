@@ -45,7 +45,7 @@ pub(crate) enum Options {
     /// Kafka's command-line tools, and bad input, against a Quorate leader.
     Tools(tools::Options),
     /// Partition leaders after a lost log directory, and after a kill of every process.
-    Eligibility(eligibility::Options),
+    Eligibility,
     /// `quorate broker demote` and `promote`, under load and with a Java voter.
     Demotion,
     /// A rolling restart that only `quorate broker can-stop --wait` paces.
@@ -101,7 +101,7 @@ pub(crate) fn cases(options: Options) -> Vec<Case> {
         Options::Target(options) => target::cases(&options),
         Options::Voters(options) => voters::cases(&options),
         Options::SlowLink(options) => slow_link::cases(&options),
-        Options::Eligibility(options) => vec![eligibility::case(options)],
+        Options::Eligibility => vec![eligibility::case()],
         Options::Upgrade => vec![brokers::upgrade::case()],
         Options::Mutations(options) => vec![mutations::case(options)],
     }

@@ -24,14 +24,6 @@ const BROKERS: [i32; 3] = [11, 12, 13];
 const DISKS: [&str; 2] = ["disk-a", "disk-b"];
 const MESSAGES: usize = 1000;
 
-/// Flags of `cargo xtask interop eligibility`.
-#[derive(clap::Args)]
-pub(super) struct Options {
-    /// Only lose one directory, with two brokers.
-    #[arg(long)]
-    quick: bool,
-}
-
 /// The event that comes first when a broker returns with an empty replica.
 #[derive(Clone, Copy, Debug)]
 enum First {
@@ -41,26 +33,24 @@ enum First {
 
 struct Run {
     release: Release,
-    brokers: &'static [i32],
     cluster: ProcessCluster,
     history: History,
     /// The brokers reach the controller through it.
     filter: RequestFilter,
 }
 
-pub(super) fn case(options: Options) -> Case {
-    Case::with_kafka("interop::eligibility", BROKER_VERSIONS[0], move |stage, release| {
-        run(&options, stage, release.clone())
+pub(super) fn case() -> Case {
+    Case::with_kafka("interop::eligibility", BROKER_VERSIONS[0], |stage, release| {
+        run(stage, release.clone())
     })
 }
 
-fn run(options: &Options, stage: &Stage, release: Release) -> Result<String> {
+fn run(stage: &Stage, release: Release) -> Result<String> {
     let check = &stage.name;
     let builder = stage.builder().release(&release).static_voters(true);
     let cluster = builder.properties(NO_SNAPSHOTS).controllers([NodeSpec::quorate()]).format()?;
     let filter = RequestFilter::start(cluster.port(CONTROLLER)?)?;
-    let brokers = if options.quick { &BROKERS[..2] } else { &BROKERS };
-    let mut run = Run { release, brokers, cluster, history: History::default(), filter };
+    let mut run = Run { release, cluster, history: History::default(), filter };
     step(check, "start", || {
         run.cluster.start_controllers()?;
         run.launch()
@@ -69,16 +59,14 @@ fn run(options: &Options, stage: &Stage, release: Release) -> Result<String> {
         run.lose_directory(11, 12, First::Assignment)
     })?;
     let mut summary = "no message lost with a log directory".to_owned();
-    if !options.quick {
-        step(check, "an empty replica is reported after its broker is unfenced", || {
-            run.lose_directory(12, 13, First::Unfencing)
-        })?;
-        step(check, "every process is killed, and one broker stays away", || {
-            let result = run.kill_everything()?;
-            summary += &format!("; {result}");
-            Ok(result)
-        })?;
-    }
+    step(check, "an empty replica is reported after its broker is unfenced", || {
+        run.lose_directory(12, 13, First::Unfencing)
+    })?;
+    step(check, "every process is killed, and one broker stays away", || {
+        let result = run.kill_everything()?;
+        summary += &format!("; {result}");
+        Ok(result)
+    })?;
     step(check, "logs", || audit::finish(check, &mut run.cluster, &run.release))?;
     Ok(summary)
 }
@@ -93,8 +81,7 @@ impl Run {
         let paths: Vec<_> =
             disks.iter().map(|it| self.disk(id, it).display().to_string()).collect();
         // The consumer needs its group's offsets, whichever broker is away.
-        let replicas = if self.brokers.len() == BROKERS.len() { 3 } else { 2 };
-        NodeSpec::broker(&self.release, replicas).properties(&format!(
+        NodeSpec::broker(&self.release, 3).properties(&format!(
             "controller.quorum.voters={CONTROLLER}@127.0.0.1:{}\nlog.dirs={}\nmetadata.log.dir={}\n\
              replica.high.watermark.checkpoint.interval.ms=200\nbroker.heartbeat.interval.ms=500",
             self.filter.port(),
@@ -104,13 +91,12 @@ impl Run {
     }
 
     fn launch(&mut self) -> Result<String> {
-        let brokers = self.brokers;
-        for &id in brokers {
+        for id in BROKERS {
             self.cluster.add_broker(id, self.spec(id, &DISKS))?;
             self.cluster.start(id)?;
         }
-        brokers.iter().try_for_each(|&id| self.cluster.wait_for_broker(id))?;
-        Ok(format!("{} brokers", brokers.len()))
+        BROKERS.iter().try_for_each(|&id| self.cluster.wait_for_broker(id))?;
+        Ok(format!("{} brokers", BROKERS.len()))
     }
 
     /// Fails the directory of one replica, stops both brokers, and starts the damaged one first,

@@ -21,9 +21,6 @@ pub(super) struct Options {
     /// The Kafka releases for the second Java controller. The first runs the newest release.
     #[arg(long, value_name = "VERSIONS", value_delimiter = ',', default_values_t = VERSIONS.map(str::to_owned))]
     versions: Vec<String>,
-    /// Fewer topics.
-    #[arg(long)]
-    quick: bool,
 }
 
 /// The Quorate node; the Java controllers are 1, of the newest release, and [`OTHER`].
@@ -33,17 +30,16 @@ const OTHER: i32 = 2;
 
 /// Runs each version with voters in the log, and the first of them with static voters too.
 pub(super) fn cases(options: &Options) -> Vec<Case> {
-    let topics = if options.quick { 40 } else { 200 };
     let dynamic = options.versions.iter().map(|version| (version, false));
     let runs = dynamic.chain(options.versions.first().map(|version| (version, true)));
     let cases = runs.map(|(version, is_static)| {
         let name = format!("interop::follow::{}", super::quorum_kind(is_static));
         Case::with_kafka(&name, version, move |stage, release| {
-            let compared = Scenario::format(stage, release, is_static)?.run(stage, topics)?;
+            let compared = Scenario::format(stage, release, is_static)?.run(stage)?;
             Ok(format!(
                 "{} topics, {} records and {} bytes identical below the high watermark, an \
                  election decided by Quorate's vote, directories exchanged both ways",
-                topics + topics / 2 + 2 * LATER_TOPICS,
+                TOPICS + TOPICS / 2 + 2 * LATER_TOPICS,
                 compared.records,
                 compared.bytes
             ))
@@ -52,6 +48,8 @@ pub(super) fn cases(options: &Options) -> Vec<Case> {
     cases.collect()
 }
 
+/// The number of topics in the first round of churn.
+const TOPICS: u32 = 200;
 /// Topics made with one controller down, and after the exchange of directories.
 const LATER_TOPICS: u32 = 20;
 
@@ -91,7 +89,7 @@ impl Scenario {
         Ok(Scenario { release: other.clone(), quorum })
     }
 
-    fn run(mut self, stage: &Stage, topics: u32) -> Result<Compared> {
+    fn run(mut self, stage: &Stage) -> Result<Compared> {
         let mut admin = stage.step_for("start", || {
             for id in [QUORATE, 1, 2] {
                 self.quorum.start(id)?;
@@ -102,11 +100,11 @@ impl Scenario {
             Ok((Admin::start(&self.release, &mut self.quorum)?, summary))
         })?;
         stage
-            .step("topics, Quorate killed and back", || self.churn_and_kill(&mut admin, topics))?;
+            .step("topics, Quorate killed and back", || self.churn_and_kill(&mut admin, TOPICS))?;
         stage.step("Quorate's vote decides", || self.election(&mut admin))?;
         // Under the other leader now.
         stage.step("topics, Quorate killed and back", || {
-            self.churn_and_kill(&mut admin, topics / 2)
+            self.churn_and_kill(&mut admin, TOPICS / 2)
         })?;
         let compared = stage.step_for("logs compared", || {
             let compared = logs::compare_committed(&mut self.quorum)?;

@@ -22,9 +22,6 @@ pub(super) struct Options {
     /// The Kafka releases to test.
     #[arg(long, value_name = "VERSIONS", value_delimiter = ',', default_values_t = BROKER_VERSIONS.map(str::to_owned))]
     versions: Vec<String>,
-    /// Test only the first release.
-    #[arg(long)]
-    quick: bool,
 }
 
 const QUORATE: [i32; 2] = [1, 2];
@@ -34,8 +31,7 @@ const LATE: i32 = 4;
 const TARGET: [i32; 4] = [1, 2, JAVA, LATE];
 
 pub(super) fn cases(options: &Options) -> Vec<Case> {
-    let count = if options.quick { 1 } else { options.versions.len() };
-    super::per_release("interop::target", &options.versions[..count], run)
+    super::per_release("interop::target", &options.versions, run)
 }
 
 fn run(stage: &Stage, release: &Release) -> Result<String> {
