@@ -13,6 +13,9 @@ pub struct Impact {
     pub blocking: Partitions,
     /// Those that have too few replicas on other brokers. A partition can be in both lists.
     pub unavoidable: Partitions,
+    /// The number of partitions that would stay writable with one copy, but could have more.
+    #[doc(hidden)]
+    pub single_copies: u64,
     /// Whether the minimum ISR of a partition was unknown.
     pub has_assumed: bool,
 }
@@ -106,6 +109,8 @@ impl Impact {
             }
             if remaining.len() < min_isr.min(others) {
                 add(&mut impact.blocking);
+            } else if remaining.len() == 1 && others > 1 {
+                impact.single_copies += 1;
             }
         }
         impact

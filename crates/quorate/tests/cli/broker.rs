@@ -291,6 +291,13 @@ fn partitions_below_their_minimum_are_a_finding_and_a_metric() {
     );
     let (counts, warnings) = can_stop(&cluster, "12 --min-isr 1");
     assert!(counts == json!([0, 0, 0]) && !warnings.contains("assumed"), "{counts} {warnings}");
+    assert!(warnings.contains("2001 partitions would have only one copy"), "{warnings}");
+    let log = dir.path().join("can-stop.log");
+    let mut command = cluster.broker_command(&["can-stop", "12", "--min-isr=1", "--wait"]);
+    let _waiting = Process::start_piped("can-stop", &mut command, &log).unwrap();
+    wait_until("--wait to wait for a second copy", || {
+        std::fs::read_to_string(&log).unwrap().contains("waiting for other replicas of 2001")
+    });
 
     brokers[1].leave(true).unwrap();
     let printed = String::from_utf8(doctor().stdout).unwrap();

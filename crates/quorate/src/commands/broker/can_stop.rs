@@ -72,7 +72,9 @@ pub(super) fn run(
         let (impact, warnings) = examine(&admin, &mut mirror, &mut silences, args, deadline)?;
         let is_possible = args.accept_unavoidable || impact.unavoidable.count == 0;
         let can_stop = is_possible && impact.blocking.count == 0;
-        if can_stop || !is_possible || !args.wait || Instant::now() >= deadline {
+        // With a minimum ISR of 1, a rolling restart must still wait for the previous broker.
+        let waiting = impact.blocking.count + impact.single_copies;
+        if waiting == 0 || !is_possible || !args.wait || Instant::now() >= deadline {
             super::warn(&warnings);
             let Impact { blocking, unavoidable, .. } = &impact;
             let object = json!({
@@ -88,7 +90,7 @@ pub(super) fn run(
             }
             return fail_silently_if(!can_stop);
         }
-        if std::mem::replace(&mut reported, impact.blocking.count) != reported {
+        if std::mem::replace(&mut reported, waiting) != reported {
             note(&format!(
                 "waiting for other replicas of {} to be in sync",
                 count(reported, "partition")
@@ -137,6 +139,12 @@ fn examine(
     let warning = |id| format!("broker {id} has stopped fetching metadata, so it counts as down");
     let mut warnings = Vec::from_iter(silent.iter().map(warning));
     let impact = Impact::of(&metadata, &args.ids, &silent, args.min_isr.map(usize::from));
+    if impact.single_copies > 0 {
+        warnings.push(format!(
+            "{} would have only one copy in sync, which a minimum ISR of 1 allows",
+            count(impact.single_copies, "partition")
+        ));
+    }
     if impact.has_assumed {
         warnings.push(
             "neither the topics nor the cluster default set min.insync.replicas, so 2 is assumed \
@@ -159,6 +167,8 @@ fn print(args: &Args, impact: &Impact, can_stop: bool, out: &mut dyn Write) -> R
     )?;
     let step = if args.accept_unavoidable {
         "accepted"
+    } else if args.ids.len() > 1 {
+        "stop fewer brokers at once, add replicas, or use --accept-unavoidable"
     } else {
         "add replicas, or use --accept-unavoidable"
     };
