@@ -8,7 +8,7 @@ use quorate_admin::{format_age, join_ids};
 use quorate_metadata::Metadata;
 use quorate_server::balance::{Stage, StoredPlan};
 use quorate_server::plan_as_json;
-use quorate_wire::message::{DescribedMove, DescribedPlan};
+use quorate_wire::message::DescribedPlan;
 use serde_json::json;
 
 use super::Flags;
@@ -77,8 +77,11 @@ pub(super) fn print(
     flags: &Flags,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
-    let Some(plan) = describe(cluster)? else { return print_end(None, flags.json, out) };
-    let gaps = gaps(cluster, flags, &plan.moves)?;
+    let (mut plan, mut gaps) = (describe(cluster)?, Vec::new());
+    if flags.brokers.are_given() && plan.as_ref().is_some_and(|it| !it.moves.is_empty()) {
+        (plan, gaps) = describe_with_gaps(cluster, flags)?;
+    }
+    let Some(plan) = plan else { return print_end(None, flags.json, out) };
     if flags.json {
         let mut object = plan_as_json(&plan);
         for (index, [before, now]) in gaps.into_iter().enumerate() {
@@ -121,28 +124,27 @@ pub(super) fn print(
     if plan.moves.is_empty() { Ok(()) } else { table(&rows, out) }
 }
 
-/// Measures twice how many bytes the new replicas of each move lack.
-fn gaps(
+/// Measures twice how many bytes the new replicas of each move lack. Returns the plan as it is
+/// afterwards.
+fn describe_with_gaps(
     cluster: &mut Cluster,
     flags: &Flags,
-    moves: &[DescribedMove],
-) -> Result<Vec<[u64; 2]>, Failure> {
-    if moves.is_empty() || !flags.brokers.are_given() {
-        return Ok(Vec::new());
-    }
+) -> Result<(Option<DescribedPlan>, Vec<[u64; 2]>), Failure> {
     let metadata = cluster.metadata()?;
     let first = flags.brokers.read(&metadata)?;
     note(&format!("measuring for {} s", SAMPLE_INTERVAL.as_secs()));
     sleep(SAMPLE_INTERVAL);
     let samples = [first, flags.brokers.read(&metadata)?];
-    let gaps = moves.iter().map(|it| {
+    let plan = describe(cluster)?;
+    let gaps = plan.iter().flat_map(|it| &it.moves).map(|it| {
         samples.each_ref().map(|sizes| {
             let size = |id: &i32| sizes.of(*id, &it.topic, it.partition);
             let new = it.to.iter().filter(|id| !it.from.contains(id)).map(size).min();
             it.from.iter().map(size).max().unwrap_or(0).saturating_sub(new.unwrap_or(u64::MAX))
         })
     });
-    Ok(gaps.collect())
+    let gaps = gaps.collect();
+    Ok((plan, gaps))
 }
 
 fn progress_line(plan: &DescribedPlan) -> String {
