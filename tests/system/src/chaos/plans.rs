@@ -24,8 +24,10 @@ impl Site {
             Ok(site.run("moves")?["plan"].take())
         })?;
         let Some(kind) = plan["kind"].as_str() else { return Ok("no plan".to_owned()) };
-        ensure!(plan["state"] != "paused", "no client has interfered, but the plan paused: {plan}");
-        self.rounds_with_plan += 1;
+        if self.java_controllers().is_empty() {
+            ensure!(plan["state"] != "paused", "no client has interfered with the plan: {plan}");
+            self.rounds_with_plan += 1;
+        }
         Ok(format!("{kind} at {} of {} moves", plan["done"], plan["total"]))
     }
 
