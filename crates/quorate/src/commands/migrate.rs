@@ -69,7 +69,10 @@ fn print(report: &Report, out: &mut dyn Write) -> Result<(), Failure> {
     if report.ready {
         say(out, "")?;
         say(out, "This node is ready. Check that all voters are running and caught up, then stop")?;
-        say(out, "the Java controller and start `quorate run` with the same configuration.")?;
+        say(
+            out,
+            "the Java controller and start the launcher or `quorate run` with the same file.",
+        )?;
     }
     Ok(())
 }
