@@ -85,7 +85,7 @@ fn run(stage: &Stage) -> Result<()> {
     let summary = match is_planted {
         true => plant::run(stage, &mut site)?,
         false => {
-            stage.step("plans", || site.finish_plan())?;
+            stage.step("plans", || site.finish_plans())?;
             format!("{} faults in {seconds} s, {}", counts.total(), site.verify(stage)?)
         }
     };

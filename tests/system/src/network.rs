@@ -96,18 +96,18 @@ pub fn command(node: u8) -> Command {
     command
 }
 
-/// Adds a round trip to the Raft connections that `senders` open to a node, until this process ends.
+/// Prepares a round trip for the Raft connections to a node that [`delay_from`] selects.
 ///
 /// The node's namespace redirects them to a proxy on a second address, so the kernel needs no
 /// `netem`. Their source address and port stay the same, so the rules of a partition still match.
-pub fn delay(node: u8, senders: &[u8], round_trip: Duration) -> Result<()> {
+pub fn prepare_delay(node: u8, round_trip: Duration) -> Result<()> {
     let address = raft_address(node + 100);
     let proxy = address.ip().to_string();
     stdout_of(command(node).args(["ip", "address", "add", &proxy, "dev", "lo"]))?;
-    let senders = Vec::from_iter(senders.iter().map(|it| ip(*it).to_string())).join(",");
     let rules = format!(
         "add table delay; add chain delay raft {{ type nat hook prerouting priority -100; }}; \
-         add rule delay raft iifname eth0 ip saddr {{ {senders} }} tcp dport {RAFT_PORT} dnat to {proxy}"
+         add set delay senders {{ type ipv4_addr; }}; \
+         add rule delay raft iifname eth0 ip saddr @senders tcp dport {RAFT_PORT} dnat to {proxy}"
     );
     stdout_of(command(node).args(["nft", &rules]))
         .context("a delay needs a kernel with NAT for nftables")?;
@@ -118,6 +118,16 @@ pub fn delay(node: u8, senders: &[u8], round_trip: Duration) -> Result<()> {
         DelayedLink::start(address, raft_address(node), round_trip).map(std::mem::forget)
     });
     Ok(starter.join().ok().context("the start of the proxy panicked")??)
+}
+
+/// Delays the new connections of exactly these senders. The proxy accepts them even if the node
+/// is dead.
+pub fn delay_from(node: u8, senders: impl IntoIterator<Item = u8>) -> Result<()> {
+    let mut rules = "flush set delay senders;".to_owned();
+    for sender in senders {
+        write!(rules, "add element delay senders {{ {} }};", ip(sender))?;
+    }
+    stdout_of(command(node).args(["nft", &rules])).map(drop)
 }
 
 /// Cuts links, each given as (sender, receiver).

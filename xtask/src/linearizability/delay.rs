@@ -8,7 +8,10 @@ use super::cluster;
 use crate::network::{self, NODES};
 
 pub(super) fn start(ms: u64) -> Result<()> {
-    NODES.into_iter().try_for_each(|node| network::delay(node, &NODES, Duration::from_millis(ms)))
+    NODES.into_iter().try_for_each(|node| {
+        network::prepare_delay(node, Duration::from_millis(ms))?;
+        network::delay_from(node, NODES)
+    })
 }
 
 /// Fails if a write on a healthy cluster takes less than a round trip.

@@ -159,6 +159,10 @@ impl<'a> Injector<'a> {
                 Undo::AwaitHealing(victim)
             }
             AddVoter | RemoveVoter => {
+                if kind == RemoveVoter && quorum.voters.len() == 3 {
+                    let spare = self.choose(AddVoter, quorum).pop().context("no spare")?;
+                    change_voter(&self.admin, spare, true)?;
+                }
                 let (admin, delay) = (self.admin.clone(), self.millis(0, 4000));
                 Undo::AwaitVoterChange(thread::spawn(move || {
                     thread::sleep(delay);

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use quorate_testkit::{stdout_of, wait_for};
+use quorate_testkit::{run, wait_for};
 use serde_json::Value;
 
 use super::site::{NEW_BROKER, RECOVERY_TIMEOUT, Site};
@@ -16,12 +16,13 @@ impl Site {
         if !self.brokers.contains(&NEW_BROKER) {
             return Ok("no plan".to_owned());
         }
-        let plan = self.retry("a rebalance", |site| {
+        let plan = wait_for("a rebalance to be accepted", RECOVERY_TIMEOUT, || {
             // A Java leader takes no plan.
-            if site.java_controllers().is_empty() && site.run("moves")?["plan"].is_null() {
-                site.run("rebalance --yes")?;
+            let is_due = self.java_controllers().is_empty() && self.plan()?.is_null();
+            if is_due && self.attempt("rebalance --yes")?.is_none() {
+                return Ok(None);
             }
-            Ok(site.run("moves")?["plan"].take())
+            self.plan().map(Some)
         })?;
         let Some(kind) = plan["kind"].as_str() else { return Ok("no plan".to_owned()) };
         if self.java_controllers().is_empty() {
@@ -44,13 +45,16 @@ impl Site {
         )
     }
 
-    /// Waits for the end of the last plan, under Quorate controllers.
-    pub(super) fn finish_plan(&mut self) -> Result<String> {
-        ensure!(self.rounds_with_plan > 0, "no round began with a plan");
+    /// Lets the last plan end under Quorate controllers, and then a rebalance.
+    pub(super) fn finish_plans(&mut self) -> Result<String> {
+        let rounds = self.rounds_with_plan;
+        ensure!(rounds > 0, "no round began with a plan");
         self.switch(&self.java_controllers(), false)?;
         self.follow_plan("the end of the plan", |_, plan| Ok(plan.is_null()))?;
         self.wait_until_recovered()?;
-        Ok(format!("{} rounds began with a plan", self.rounds_with_plan))
+        let last = self.keep_moving()?;
+        self.follow_plan("the end of the rebalance", |_, plan| Ok(plan.is_null()))?;
+        Ok(format!("{rounds} rounds began with a plan; afterwards {last}"))
     }
 
     fn is_in_sync(&mut self) -> Result<bool> {
@@ -68,7 +72,7 @@ impl Site {
             let done = plan["done"].as_u64();
             let result = wait_for(what, RECOVERY_TIMEOUT, || {
                 thread::sleep(Duration::from_secs(2));
-                plan = self.retry("the plan's state", |site| site.run("moves"))?["plan"].take();
+                plan = self.plan()?;
                 let has_ended = holds(self, &plan)?;
                 Ok((has_ended || plan["done"].as_u64() != done).then_some(has_ended))
             });
@@ -78,23 +82,24 @@ impl Site {
         }
     }
 
-    /// Repeats commands, which an election can interrupt.
-    fn retry(&mut self, what: &str, work: impl Fn(&Site) -> Result<Value>) -> Result<Value> {
-        wait_for(what, RECOVERY_TIMEOUT, || {
-            self.cluster.check()?;
-            let result = work(self).inspect_err(|error| {
-                println!("chaos: waiting for {what}: {error:#}");
-                thread::sleep(Duration::from_secs(2));
-            });
-            Ok(result.ok())
-        })
+    fn plan(&mut self) -> Result<Value> {
+        Ok(wait_for("the plan's state", RECOVERY_TIMEOUT, || self.attempt("moves"))?["plan"].take())
     }
 
-    fn run(&self, line: &str) -> Result<Value> {
+    /// Runs a command. Returns `None` after an orderly failure, which an election can cause.
+    fn attempt(&mut self, line: &str) -> Result<Option<Value>> {
+        self.cluster.check()?;
         let mut command = Command::new(&self.binary);
         command.args(line.split(' ')).arg("--json");
         command.args(["--bootstrap-controller", &self.cluster.bootstrap()]);
         command.arg("--command-config").arg(self.cluster.dir().join("clients.properties"));
-        Ok(serde_json::from_str(&stdout_of(&mut command)?)?)
+        let output = run(&mut command, RECOVERY_TIMEOUT)?;
+        if output.status.code() == Some(1) {
+            println!("chaos: `{line}` failed: {}", String::from_utf8_lossy(&output.stderr).trim());
+            thread::sleep(Duration::from_secs(2));
+            return Ok(None);
+        }
+        ensure!(output.status.success(), "`{line}` ended with {output:?}");
+        Ok(Some(serde_json::from_slice(&output.stdout)?))
     }
 }

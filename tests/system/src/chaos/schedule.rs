@@ -22,10 +22,11 @@ pub(super) enum Kind {
     DeadVoter,
     /// The new broker stays dead until its replicas are rebuilt. The other faults interrupt that.
     DeadBroker,
+    /// With three voters, another is added first.
+    RemoveVoter,
     /// A Quorate leader hands over to another Quorate voter.
     Transfer,
     AddVoter,
-    RemoveVoter,
     DamagedDisk,
     DeletedQuorumState,
     ControllerKill,
@@ -80,12 +81,14 @@ impl Kind {
             // Java has no protection against lost data.
             JavaJoins | DeletedQuorumState => state.java_controllers == 0,
             // A removal by hand can coincide with an automatic one, which leaves two voters.
-            DamagedDisk | DeadVoter => state.java_controllers == 0 && state.voters >= 3,
+            DamagedDisk => state.java_controllers == 0 && state.voters >= 3,
+            // With more voters, no spare is needed.
+            DeadVoter => state.java_controllers == 0 && state.voters == 3,
             DeadBroker => state.java_controllers == 0,
             JavaLeaves => state.java_controllers > 0,
             JavaLeads => state.java_voters > 0,
             AddVoter => state.voters < 5,
-            RemoveVoter => state.voters > 3,
+            RemoveVoter => state.voters >= 3,
             _ => true,
         }
     }
@@ -207,6 +210,8 @@ mod tests {
             let mut random = Random::new(seed);
             let mut state = State { voters: 3, java_voters: 0, java_controllers: 0 };
             for _ in 0..30 {
+                // The pool removes surplus voters in a quiet period.
+                state.voters = random.pick(&[3, state.voters]);
                 let round = schedule.next_round(state, &mut random);
                 assert!(!round.is_empty());
                 let had_java = state.java_controllers > 0 || round.contains(&JavaJoins);
@@ -216,7 +221,7 @@ mod tests {
                         JavaJoins => (state.java_voters, state.java_controllers) = (1, 1),
                         JavaLeaves => (state.java_voters, state.java_controllers) = (0, 0),
                         AddVoter => state.voters += 1,
-                        RemoveVoter => state.voters -= 1,
+                        RemoveVoter => state.voters = state.voters.max(4) - 1,
                         DamagedDisk | DeletedQuorumState => assert!(!had_java, "seed {seed}"),
                         _ => {}
                     }

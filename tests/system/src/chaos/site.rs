@@ -131,6 +131,15 @@ fn automation() -> String {
     )
 }
 
+/// A killed controller has no delay, so that its peers are refused, and elect a leader at once.
+fn set_delay(id: i32, is_on: bool) -> Result<()> {
+    if !CONTROLLERS.contains(&id) {
+        return Ok(());
+    }
+    let node = u8::try_from(id)?;
+    network::delay_from(node, network::NODES.into_iter().filter(|it| is_on && it % 3 != node % 3))
+}
+
 fn host(id: i32) -> Result<String> {
     Ok(network::ip(id.try_into()?).to_string())
 }
@@ -140,8 +149,8 @@ impl Site {
     pub(super) fn start(stage: &Stage, size: Size, has_new_broker: bool) -> Result<Site> {
         size.reserve_files()?;
         for node in network::NODES {
-            let far = network::NODES.into_iter().filter(|other| other % 3 != node % 3);
-            network::delay(node, &Vec::from_iter(far), ROUND_TRIP)?;
+            network::prepare_delay(node, ROUND_TRIP)?;
+            set_delay(node.into(), true)?;
         }
         let (release, authority) = (Release::installed(KAFKA)?, Authority::new("ca")?);
         let specs = Specs { release, authority, dir: stage.dir.clone() };
@@ -196,6 +205,7 @@ impl Site {
     }
 
     pub(super) fn kill(&mut self, ids: &[i32]) -> Result<()> {
+        ids.iter().try_for_each(|&id| set_delay(id, false))?;
         ids.iter().try_for_each(|&id| self.cluster.end(id, End::Kill))
     }
 
@@ -209,6 +219,7 @@ impl Site {
     /// Starts a stopped node.
     pub(super) fn restart(&mut self, id: i32) -> Result<()> {
         self.close_log(id)?;
+        set_delay(id, true)?;
         self.cluster.start(id)
     }
 
@@ -337,6 +348,7 @@ impl Site {
     fn compare_replicas(&mut self) -> Result<String> {
         let mut bytes = 0;
         for topic in &self.topics {
+            let mut has_moved = false;
             for name in (0..PARTITIONS).map(|partition| format!("{topic}-{partition}")) {
                 // A broker removes its copy shortly after a move.
                 let disks = wait_for(&format!("three copies of {name}"), RECOVERY_TIMEOUT, || {
@@ -344,6 +356,7 @@ impl Site {
                     let disks = Vec::from_iter(disks.filter(|disk| disk.join(&name).exists()));
                     Ok((disks.len() == BROKERS.len()).then_some(disks))
                 })?;
+                has_moved |= self.specs.disks(NEW_BROKER).iter().any(|it| disks.contains(it));
                 let what = format!("the replicas of {name} to end at the same offset");
                 let (replicas, end) = wait_for(&what, RECOVERY_TIMEOUT, || {
                     let replicas = disks.iter().map(|disk| Log::load(&disk.join(&name)));
@@ -354,6 +367,7 @@ impl Site {
                 ensure!(end > 0, "{name} has no readable batch");
                 bytes += logs::compare(&replicas.iter().collect::<Vec<_>>(), end)?.bytes;
             }
+            ensure!(has_moved, "no partition of {topic} has moved to the new broker");
         }
         for disk in BROKERS.into_iter().flat_map(|id| self.specs.disks(id)) {
             let mut names = fs::read_dir(&disk)?.flatten().map(|entry| entry.file_name());
