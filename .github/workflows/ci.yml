@@ -17,10 +17,21 @@ jobs:
     timeout-minutes: 120
     container:
       image: rust:1.95-bookworm
-      # The system tests create namespaces, and keep data in /dev/shm.
-      options: --init --privileged --shm-size 8g
+      # The system tests create namespaces.
+      options: --init --privileged
     steps:
       - uses: actions/checkout@v4
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: ./.github/actions/setup
       - run: .ci/run ${{ matrix.part }}
+      - if: matrix.part == 'rust'
+        run: PATH=$PWD/target/tools/bin:$PATH target/debug/xtask advisories --fetch
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: logs-${{ matrix.part }}
+          path: |
+            target/system/**/*.log
+            target/system/**/*.txt
+            target/kill-loop/**/*.log
+            target/fuzz-check/**/crash-*

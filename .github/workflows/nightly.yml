@@ -25,14 +25,20 @@ jobs:
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95-bookworm
-      options: --init --privileged --shm-size 8g --ulimit nofile=65536
+      options: --init --privileged --ulimit nofile=65536
     steps:
       - uses: actions/checkout@v4
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: ./.github/actions/setup
       - run: .ci/nightly ${{ matrix.group }}
+        timeout-minutes: 345
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
-          name: ${{ matrix.group }}
-          path: target/nightly
+          name: logs-${{ matrix.group }}
+          path: |
+            target/nightly
+            target/system/**/*.log
+            target/system/**/*.txt
+            target/kill-loop/**/*.log
+            target/fuzz-check/**/crash-*

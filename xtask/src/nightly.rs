@@ -25,7 +25,7 @@ use crate::step::{cargo, output, succeed, target};
 /// Flags of `cargo xtask nightly`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Run only the checks that contain one of these words.
+    /// Run only these commands, or else the checks that contain one of these words.
     words: Vec<String>,
     /// List the checks instead of running them.
     #[arg(long, conflicts_with_all = ["status", "budget", "again"])]
@@ -173,8 +173,12 @@ fn select(words: &[String]) -> Result<Vec<Check>> {
         let is_known = nightly().any(|check| check.command.contains(word));
         ensure!(is_known, "no check contains {word:?}; --list names them");
     }
-    let is_selected =
-        |check: &Check| words.is_empty() || words.iter().any(|it| check.command.contains(it));
+    let has_name = |check: &Check, word: &str| check.command.split(' ').next() == Some(word);
+    let matches = |check: &Check, word: &str| match nightly().any(|it| has_name(&it, word)) {
+        true => has_name(check, word),
+        false => check.command.contains(word),
+    };
+    let is_selected = |check: &Check| words.is_empty() || words.iter().any(|it| matches(check, it));
     Ok(nightly().filter(is_selected).collect())
 }
 
@@ -197,6 +201,7 @@ mod tests {
     fn words_select_checks_and_a_misspelled_one_is_an_error() {
         let selected = select(&["demotion".into()]).unwrap();
         assert!(selected.iter().map(|check| check.command).eq(["interop demotion"]));
+        assert_eq!(select(&["fencing".into()]).unwrap().len(), 1);
         assert!(select(&["brokers".into(), "borkers".into()]).is_err());
     }
 
