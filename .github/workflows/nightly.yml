@@ -41,4 +41,4 @@ jobs:
             target/system/**/*.log
             target/system/**/*.txt
             target/kill-loop/**/*.log
-            target/fuzz-check/**/crash-*
+            target/fuzz/found

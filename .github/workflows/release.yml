@@ -40,7 +40,7 @@ jobs:
       - uses: actions/checkout@v4
         with: {persist-credentials: false}
       - uses: actions/download-artifact@v4
-        with: {path: target/dist, merge-multiple: true}
+        with: {pattern: ubuntu-*, path: target/dist, merge-multiple: true}
       - run: .ci/release assemble "$GITHUB_REF_NAME"
       - run: .ci/release upload "$GITHUB_REF_NAME"
         env:
