@@ -13,7 +13,7 @@ pub struct Impact {
     pub blocking: Partitions,
     /// Those that have too few replicas on other brokers. A partition can be in both lists.
     pub unavoidable: Partitions,
-    /// The number of partitions that would stay writable with one copy, but could have more.
+    /// The number of partitions that would stay writable with one copy, but usually keep more.
     #[doc(hidden)]
     pub single_copies: u64,
     /// Whether the minimum ISR of a partition was unknown.
@@ -93,7 +93,10 @@ impl Impact {
             };
             let min_isr = min_isr(metadata, topic, replicas, in_file).min(replicas.len());
             let remaining: Vec<_> = isr.iter().copied().filter(stays).collect();
-            let others = replicas.iter().filter(|id| !stopping.contains(id)).count();
+            let others = replicas.iter().filter(|id| !stopping.contains(id));
+            // A reassignment can take hours, and the partition has no fewer copies meanwhile.
+            let usual = others.clone().filter(|id| !partition.adding_replicas().contains(id));
+            let others = others.count();
             let add = |list: &mut Partitions| {
                 list.count += 1;
                 list.partitions.extend((list.partitions.len() < MAX_LISTED).then(|| Affected {
@@ -109,7 +112,7 @@ impl Impact {
             }
             if remaining.len() < min_isr.min(others) {
                 add(&mut impact.blocking);
-            } else if remaining.len() == 1 && others > 1 {
+            } else if remaining.len() == 1 && usual.count() > 1 {
                 impact.single_copies += 1;
             }
         }

@@ -262,6 +262,24 @@ fn can_stop_separates_missing_replicas_from_lagging_ones() {
 }
 
 #[test]
+fn can_stop_does_not_wait_for_the_new_replica_of_a_reassignment() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, _brokers) = one_voter(&dir, "");
+    let _receiver = FakeBroker::start(&cluster, 13).unwrap();
+    let _fetchers = [11, 12, 13].map(|id| fetch_as(&cluster, id));
+    let partitions =
+        vec![ReassignablePartition { replicas: Some(vec![11, 13]), ..Default::default() }];
+    let topics =
+        vec![ReassignableTopic { name: "shared".into(), partitions, ..Default::default() }];
+    let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+    let response = block_on(cluster.admin().send_to_controller(&request)).unwrap();
+    assert_eq!(response.responses[0].partitions[0].error_code, 0, "{response:?}");
+
+    let (counts, warnings) = can_stop(&cluster, "12 --wait --timeout=10");
+    assert!(counts == json!([0, 0, 0]) && !warnings.contains("one copy"), "{counts} {warnings}");
+}
+
+#[test]
 fn partitions_below_their_minimum_are_a_finding_and_a_metric() {
     let (dir, port) = (tempfile::tempdir().unwrap(), quorate_testkit::free_port().unwrap());
     let properties = format!(
