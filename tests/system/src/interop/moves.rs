@@ -145,7 +145,9 @@ fn faults(stage: &Stage, release: &Release) -> Result<String> {
     site.fill("doomed", 5, 30)?;
     let mut clients = Clients::start(release, &stage.dir, &site.cluster.bootstrap_servers())?;
     clients.execute("start-persistent messages transactions")?;
-    site.cluster.launch_brokers(&[14, 15], &NodeSpec::broker(release, 3))?;
+    // Brokers throttle between fetches. At 1 MiB each, the plan could end before the faults.
+    let receiver = NodeSpec::broker(release, 3).properties("replica.fetch.max.bytes=65536");
+    site.cluster.launch_brokers(&[14, 15], &receiver)?;
     clients.wait_for_all_partitions()?;
     stage.step("rebalance", || site.plan("rebalance --rate 16KiB"))?;
     stage.step("delete a moving topic, and erase a list", || {
