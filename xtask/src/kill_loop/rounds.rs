@@ -9,7 +9,7 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::thread::{self, JoinHandle, sleep};
+use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
@@ -91,13 +91,6 @@ pub(super) struct Loop {
     leaderless: Option<(Instant, i32)>,
     figures: Figures,
     start: Instant,
-}
-
-/// The logs on all disks at a time when no node was up.
-struct Disks {
-    /// All that was acknowledged by then lies below this offset.
-    below: i64,
-    logs: JoinHandle<Vec<Disk>>,
 }
 
 /// What the last line tells.
@@ -191,9 +184,8 @@ impl Loop {
             }
             Kind::All => {
                 end(self, &victims)?;
-                let disks = self.read_disks()?;
+                self.check_disks()?;
                 self.restart(victims.clone())?;
-                self.check_disks(disks)?;
             }
             Kind::Deposed => {
                 let (followers, _) = self.leave_leader_alone()?;
@@ -248,8 +240,7 @@ impl Loop {
             false => None,
         };
         self.stop_all()?;
-        let disks = self.read_disks()?;
-        let logs = self.parsed(disks.logs)?;
+        let logs = self.read_disks()?;
         verdict::final_state(&self.history, &logs, high_watermark)?;
         if let Some(last) = last {
             let compared = verdict::snapshots(&self.history, &logs, KEYS)?;
@@ -451,32 +442,21 @@ impl Loop {
         Ok(ends)
     }
 
-    /// What all disks have. Nobody is up, nor waits for us to make sense of it: that would be leaderless time.
-    fn read_disks(&self) -> Checked<Disks> {
-        let logs =
-            (0..self.nodes()).map(|node| Log::load(&self.cluster.node(IDS[node])?.log_dir()));
-        let logs: Vec<Log> = logs.collect::<anyhow::Result<_>>()?;
-        let below = self.history.acknowledged().last_key_value().map_or(0, |(last, _)| last + 1);
-        let parse = move || logs.into_iter().map(Disk::decode).collect();
-        Ok(Disks { below, logs: thread::spawn(parse) })
+    /// Reads and decodes every node's log. All nodes must be down: a workload that runs meanwhile
+    /// lengthens the logs in proportion to this work, and each later check takes longer still.
+    fn read_disks(&self) -> anyhow::Result<Vec<Disk>> {
+        let read = |node: usize| Log::load(&self.cluster.node(IDS[node])?.log_dir());
+        (0..self.nodes()).map(|node| read(node).map(Disk::decode)).collect()
     }
 
     /// Whatever was acknowledged when all nodes were down was on the disks of a majority.
-    fn check_disks(&mut self, disks: Disks) -> Checked {
-        let logs = self.parsed(disks.logs)?;
-        verdict::majority_has_acknowledged(&self.history, &logs, disks.below)?;
+    fn check_disks(&self) -> Checked {
+        let logs = self.read_disks()?;
+        verdict::majority_has_acknowledged(&self.history, &logs)?;
         if self.has_snapshots {
             verdict::snapshots(&self.history, &logs, KEYS)?;
         }
         Ok(())
-    }
-
-    /// Goes on listening until the logs are taken apart.
-    fn parsed(&mut self, logs: JoinHandle<Vec<Disk>>) -> Checked<Vec<Disk>> {
-        while !logs.is_finished() {
-            self.listen(Duration::from_millis(20), |_| false)?;
-        }
-        Ok(logs.join().map_err(|_| anyhow!("a log cannot be taken apart"))?)
     }
 
     fn stop_all(&mut self) -> Checked {

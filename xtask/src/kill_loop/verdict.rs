@@ -9,10 +9,9 @@ use super::failure::{Checked, found};
 use super::history::History;
 use super::lines::{Id, Outcome};
 
-/// While all nodes are down: whatever was acknowledged, all of it below this offset, is on the disks of a
-/// majority.
-pub(super) fn majority_has_acknowledged(history: &History, disks: &[Disk], below: i64) -> Checked {
-    for (&offset, &(id, epoch)) in history.acknowledged().range(..below) {
+/// While all nodes are down: whatever was acknowledged is on the disks of a majority.
+pub(super) fn majority_has_acknowledged(history: &History, disks: &[Disk]) -> Checked {
+    for (&offset, &(id, epoch)) in history.acknowledged() {
         let wanted = Entry { offset, epoch, id };
         let has = |disk: &&Disk| offset < disk.snapshot_end || disk.at(offset) == Some(&wanted);
         let copies = disks.iter().filter(has).count();
@@ -259,10 +258,10 @@ mod tests {
     fn a_majority_must_have_what_is_acknowledged() {
         let (whole, short) = ([batch(0, 1, &[1, 2])], [batch(0, 1, &[1])]);
         let logs = [log(&whole), log(&short), log(&whole)];
-        majority_has_acknowledged(&history(), &logs, 2).expect("two of three");
+        majority_has_acknowledged(&history(), &logs).expect("two of three");
         let logs = [log(&whole), log(&short), log(&short)];
         assert_eq!(
-            check_of(majority_has_acknowledged(&history(), &logs, 2)),
+            check_of(majority_has_acknowledged(&history(), &logs)),
             "acknowledged-on-majority"
         );
     }
@@ -283,7 +282,7 @@ mod tests {
         let whole = log(&[batch(0, 1, &[1, 2]), batch(2, 1, &[3])]);
         let good = || cleaned(&[(1, 1), (0, 2)]);
         let logs = [whole, good(), good()];
-        majority_has_acknowledged(&history(), &logs, 2).expect("in the snapshots");
+        majority_has_acknowledged(&history(), &logs).expect("in the snapshots");
         final_state(&history(), &logs, 3).expect("the same from 2 on");
         assert_eq!(snapshots(&history(), &logs, 2).expect("of both"), 1);
         let damaged = Disk::decode(sample::files(&[("2-1.checkpoint", &[])]));

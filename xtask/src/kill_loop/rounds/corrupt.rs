@@ -64,8 +64,7 @@ impl Loop {
         let missed = self.wait_for_records(100)?;
         self.wait_for_records(100)?;
         self.kill(&[victim, intact])?;
-        let disks = self.read_disks()?;
-        self.check_disks(disks)?;
+        self.check_disks()?;
 
         let mut damage = Damage::RecordAt(missed);
         if round > 1 {

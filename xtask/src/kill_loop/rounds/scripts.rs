@@ -54,8 +54,7 @@ impl Loop {
         }
         let high_watermark = self.wait_until_settled()?;
         self.stop_all()?;
-        let disks = self.read_disks()?;
-        let logs = self.parsed(disks.logs)?;
+        let logs = self.read_disks()?;
         verdict::final_state(&self.history, &logs, high_watermark)?;
         self.figures.kafka = Some(release.version().to_owned());
         Ok(())
