@@ -131,8 +131,10 @@ impl Executor {
             return Ok(true);
         } else if !has_ended(self) && self.next_pass <= now {
             if self.cursor == 0 {
-                self.begin_pass(turn.latest());
+                self.begin_pass();
             }
+            let active = self.active.keys().filter_map(|id| self.plan.find(*id));
+            self.pass.count_active(turn.latest(), active);
             let mut updater = Updater::new(turn, brokers.removals());
             let end = self.plan.moves.len().min(self.cursor.saturating_add(limit));
             for index in std::mem::replace(&mut self.cursor, end)..end {
@@ -168,15 +170,10 @@ impl Executor {
         Ok(())
     }
 
-    fn begin_pass(&mut self, latest: &Metadata) {
+    fn begin_pass(&mut self) {
         (self.pass, self.changes) = (Progress::default(), 0);
         self.pass.status.rate = self.status.rate;
         self.pass.is_open = self.plan.damage.is_some() && self.state != State::Cancelled;
-        for it in self.active.keys().filter_map(|id| self.plan.find(*id)) {
-            if let Some(partition) = latest.partition(it.id).filter(|it| it.leader() != NO_LEADER) {
-                self.pass.occupy(latest, it, partition);
-            }
-        }
     }
 
     fn end_pass(&mut self, turn: &Turn<'_, '_>) {
@@ -290,6 +287,8 @@ impl Executor {
                     if wait == Some(Wait::Turn) && partition.isr().len() < it.from.len() {
                         self.pass.urgent.extend(it.receivers().chain([partition.leader()]));
                     }
+                } else if wait.is_none() && self.pass.is_overloaded(it, partition.leader()) {
+                    wait = Some(Wait::Turn);
                 } else if wait.is_none() && stored::is_throttled(latest, topic, it) {
                     updater.start_move(partition, &it.to);
                     log("starting a move");

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_metadata::{Metadata, Partition};
+use quorate_metadata::{Metadata, NO_LEADER, Partition};
 use quorate_wire::message::{DescribedMove, DescribedPlan, DescribedWait};
 
 use super::Move;
@@ -52,6 +52,21 @@ pub(super) struct Progress {
 }
 
 impl Progress {
+    /// Counts the admitted and running moves again. An offline partition copies nothing.
+    pub(super) fn count_active<'a>(
+        &mut self,
+        latest: &Metadata,
+        active: impl Iterator<Item = &'a Move>,
+    ) {
+        self.received.clear();
+        self.sent.clear();
+        for it in active {
+            if let Some(partition) = latest.partition(it.id).filter(|it| it.leader() != NO_LEADER) {
+                self.occupy(latest, it, partition);
+            }
+        }
+    }
+
     /// Counts a move against the limits of its brokers. One whose receivers are down sends nothing.
     pub(super) fn occupy(&mut self, latest: &Metadata, it: &Move, partition: Partition<'_>) {
         let mut sends = false;
@@ -64,9 +79,18 @@ impl Progress {
 
     /// Whether the sender or a receiver of this move has enough others.
     pub(super) fn is_busy(&self, it: &Move, leader: i32) -> bool {
+        self.exceeds_limits(it, leader, 1)
+    }
+
+    /// Whether an admitted move no longer fits, because others have resumed or changed their leader.
+    pub(super) fn is_overloaded(&self, it: &Move, leader: i32) -> bool {
+        self.exceeds_limits(it, leader, 0)
+    }
+
+    fn exceeds_limits(&self, it: &Move, leader: i32, added: u32) -> bool {
+        let with = |counts: &BTreeMap<i32, u32>, id: i32| counts.get(&id).unwrap_or(&0) + added;
         it.receivers().any(|id| {
-            self.received.get(&id) >= Some(&MAX_RECEIVED)
-                || self.sent.get(&leader) >= Some(&MAX_SENT)
+            with(&self.received, id) > MAX_RECEIVED || with(&self.sent, leader) > MAX_SENT
         })
     }
 

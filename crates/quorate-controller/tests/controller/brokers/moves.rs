@@ -1,5 +1,7 @@
 //! Stored plans and healing.
 
+use std::time::Duration;
+
 use quorate_controller::balance::planner::{Layout, Move, Plan};
 use quorate_controller::balance::{RATE, State, StoredPlan, THROTTLED, config_record, layout};
 use quorate_metadata::{Metadata, PartitionSet};
@@ -154,6 +156,27 @@ fn repairs_go_first_and_waiting_moves_block_no_others() {
     (targets[0], targets[1]) = (&[1, 4], &[3, 2]);
     c.store(&targets, &[1, 2, 3]);
     assert_eq!(c.moving(), [2, 3, 4, 5, 8]);
+}
+
+#[test]
+fn an_admitted_move_waits_if_an_offline_one_resumes_before_it_starts() {
+    let mut c = Cluster::with(33, true, single_steps);
+    let mut partitions = vec![partition(&[1], &[1]); 6];
+    partitions[0] = partition(&[2], &[2]);
+    c.create(1, partitions);
+    c.store(&[&[4][..]; 6], &ALL);
+    c.fence(2);
+    let is_admitted = (0..20).any(|_| {
+        c.advance(Duration::from_millis(50));
+        c.throttled().contains("5:4")
+    });
+    assert!(is_admitted);
+    c.pass(1, &ALL);
+    assert_eq!((c.partition(0).leader, c.moving()), (2, vec![0, 1, 2, 3, 4]));
+    assert_eq!(c.throttled(), "0:4,1:4,2:4,3:4,4:4");
+    c.alter(1, &[1, 4]);
+    c.pass(1, &ALL);
+    assert_eq!(c.moving(), [0, 2, 3, 4, 5]);
 }
 
 /// The second move needs the space that the first one frees.
