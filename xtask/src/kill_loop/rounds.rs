@@ -239,7 +239,10 @@ impl Loop {
             true => Some(self.take_snapshots()?),
             false => None,
         };
-        self.stop_all()?;
+        match kafka {
+            Some(_) => self.stop_leader_last()?,
+            None => self.stop_all()?,
+        }
         let logs = self.read_disks()?;
         verdict::final_state(&self.history, &logs, high_watermark)?;
         if let Some(last) = last {

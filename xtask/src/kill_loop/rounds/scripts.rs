@@ -23,6 +23,15 @@ impl Loop {
         }
     }
 
+    /// Stops the followers before the leader, so that all logs end in the same epoch. A successor
+    /// could be alone with the records of its epoch. Kafka forgets the votes with `quorum-state`,
+    /// and would elect a second leader in that epoch.
+    pub(super) fn stop_leader_last(&mut self) -> Checked {
+        let leader = self.cluster.wait_for_leader(0)?.leader;
+        self.stop(&Vec::from_iter((0..self.nodes()).filter(|node| IDS[*node] != leader)))?;
+        self.stop_all()
+    }
+
     /// Lets Kafka commit on the stopped nodes' directories, and then Quorate again. Quorate cannot
     /// trust its copy of the election state at that start.
     pub(super) fn switch_to_kafka_and_back(&mut self, release: &Release, end: i64) -> Checked {
