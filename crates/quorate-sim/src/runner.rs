@@ -110,6 +110,19 @@ pub fn run_many(
     resume: Option<&Path>,
     workload: &impl Workload,
 ) -> Result<(Ended, Duration)> {
+    run_many_from(0, scenario, count, options, resume, workload)
+}
+
+/// Like [`run_many`], from the seed `first`.
+#[doc(hidden)]
+pub fn run_many_from(
+    first: u64,
+    scenario: &'static Scenario,
+    count: u64,
+    options: Options<'_>,
+    resume: Option<&Path>,
+    workload: &impl Workload,
+) -> Result<(Ended, Duration)> {
     let (mut done, mut statistics, mut spent) = match resume {
         Some(path) => read(scenario, path)?,
         None => (0, Statistics::default(), Duration::ZERO),
@@ -118,7 +131,7 @@ pub fn run_many(
     while done < count {
         let start = Instant::now();
         let end = count.min(done + CHUNK);
-        let (more, failed) = run_seeds(scenario, done..end, options, workload)?;
+        let (more, failed) = run_seeds(scenario, first + done..first + end, options, workload)?;
         spent += start.elapsed();
         statistics.merge(&more);
         if failed.is_some() {

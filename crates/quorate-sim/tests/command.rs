@@ -56,6 +56,18 @@ fn noted(file: &Path) -> u64 {
 }
 
 #[test]
+fn a_range_can_start_at_any_seed() {
+    let digest = |flags: &[&str]| {
+        let last = last_line(&sim(&[&["--scenario", "slow-start"], flags].concat()));
+        last.rsplit_once("digest ").expect(&last).1.to_owned()
+    };
+    let from = |first| digest(&["--seeds", "1", "--first-seed", first]);
+    assert_eq!(from("900000000000000"), digest(&["--seed", "900000000000000"]));
+    assert_ne!(from("900000000000000"), from("0"));
+    assert!(last_line(&sim(&["--first-seed", &u64::MAX.to_string()])).contains("leaves fewer"));
+}
+
+#[test]
 fn unknown_names_are_told_with_the_known_ones() {
     let output = sim(&["--without", "one-vot"]);
     assert!(!output.status.success());

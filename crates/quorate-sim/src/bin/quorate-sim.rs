@@ -18,12 +18,15 @@ use quorate_sim::{Failure, checkers, runner, story};
 #[derive(Parser)]
 #[command(name = "cargo xtask sim")]
 struct Options {
-    /// The scenario to run (see `--list`).
+    /// The scenario to run (see `--list`), or `all` for each in turn.
     #[arg(long, default_value = "default")]
     scenario: String,
-    /// The number of seeds to run, starting at 0.
+    /// The number of seeds to run.
     #[arg(long, default_value_t = 300)]
     seeds: u64,
+    /// The first of these seeds.
+    #[arg(long, value_name = "SEED", default_value_t = 0, conflicts_with_all = ["seed", "resume"])]
+    first_seed: u64,
     /// Runs only this seed.
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
@@ -95,28 +98,54 @@ fn run(options: &Options) -> Result<Result<String, String>> {
     if let Some(name) = options.without.iter().find(|name| !known.contains(&name.as_str())) {
         bail!("no checker is named {name}; there are {}", known.join(", "));
     }
-    if options.scenario == leases::SCENARIO.name {
+    if options.first_seed.checked_add(options.seeds).is_none() {
+        bail!("--first-seed {} leaves fewer than {} seeds", options.first_seed, options.seeds);
+    }
+    if options.scenario != ALL {
+        return run_scenario(options, &options.scenario);
+    }
+    if options.resume.is_some() {
+        bail!("--resume needs one scenario, not {ALL}");
+    }
+    let mut findings = Vec::new();
+    for scenario in &all {
+        match run_scenario(options, scenario.name)? {
+            Ok(figures) => println!("sim: {figures}"),
+            Err(finding) => findings.push(format!("{}: {finding}", scenario.name)),
+        }
+    }
+    Ok(match findings.is_empty() {
+        true => Ok(format!("all {} scenarios", all.len())),
+        false => Err(findings.join("; ")),
+    })
+}
+
+/// The name that selects every scenario.
+const ALL: &str = "all";
+
+fn run_scenario(options: &Options, name: &str) -> Result<Result<String, String>> {
+    if name == leases::SCENARIO.name {
         return simulate(options, &leases::SCENARIO, &leases::workload());
     }
-    if options.scenario == app::SCENARIO.name {
+    if name == app::SCENARIO.name {
         return simulate(options, &app::SCENARIO, &Apps::new(Chain::default, |number| number));
     }
-    if ["controller", "fencing", "moves"].contains(&&*options.scenario) {
+    if ["controller", "fencing", "moves"].contains(&name) {
         #[cfg(feature = "controller")]
         return simulate(
             options,
-            match &*options.scenario {
+            match name {
                 "fencing" => &controller::FENCING,
                 "moves" => &controller::MOVES,
                 _ => &controller::SCENARIO,
             },
-            &Controllers::of(&options.scenario),
+            &Controllers::of(name),
         );
         #[cfg(not(feature = "controller"))]
         bail!("this build lacks the controller scenario; build with --features controller");
     }
-    let scenario = scenarios::find(&options.scenario)
-        .with_context(|| format!("no scenario is named {}; --list names them", options.scenario))?;
+    let scenario = scenarios::find(name)
+        .with_context(|| format!("no scenario is named {name}; --list names them"))?;
     simulate(options, scenario, &Ledger)
 }
 
@@ -134,8 +163,10 @@ fn simulate(
     let how = runner::Options { jobs: options.jobs, silent: &options.without };
     let resume = options.resume.as_deref();
     let ((statistics, failed), spent) =
-        runner::run_many(scenario, options.seeds, how, resume, workload)?;
-    print!("{}", statistics.table());
+        runner::run_many_from(options.first_seed, scenario, options.seeds, how, resume, workload)?;
+    if options.scenario != ALL {
+        print!("{}", statistics.table());
+    }
     match failed {
         Some((seed, failure)) => Ok(Err(report(options, scenario, seed, &failure, workload)?)),
         None => {
@@ -179,7 +210,8 @@ fn compare(
     other: &Path,
     workload: &impl Workload,
 ) -> Result<Result<String, String>> {
-    let seeds = options.seed.map_or(0..options.seeds, |seed| seed..seed + 1);
+    let first = options.first_seed;
+    let seeds = options.seed.map_or(first..first + options.seeds, |seed| seed..seed + 1);
     let how = runner::Options { jobs: 1, silent: &options.without };
     for seed in seeds.clone() {
         let (statistics, failed) = runner::run_seeds(scenario, seed..seed + 1, how, workload)?;
