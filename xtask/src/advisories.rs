@@ -1,11 +1,10 @@
-//! `cargo xtask advisories`: compares both lock files with a local copy of RustSec's database.
+//! `cargo xtask advisories`: compares the lock file with a local copy of RustSec's database.
 
 use std::path::PathBuf;
 use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::ci::FUZZ;
 use crate::ci::dependencies::deny;
 use crate::step::{cargo, succeed};
 
@@ -40,6 +39,5 @@ pub(crate) fn run(options: &Options) -> Result<Option<String>> {
         return Ok(None);
     }
     deny(&["--offline", "--workspace", "--all-features"], &["advisories"])?;
-    deny(&["--offline", "--manifest-path", FUZZ, "--all-features"], &["advisories"])?;
     Ok(Some(format!("no advisory in {} applies", dir.display())))
 }

@@ -30,8 +30,6 @@ enum Step {
     Docs,
 }
 
-/// The manifest of the fuzz targets.
-pub(crate) const FUZZ: &str = "fuzz/Cargo.toml";
 /// The manifest of what benchmarks measure beside.
 const FLOOR: &str = "bench/floor/Cargo.toml";
 /// The manifest of the store on openraft. Only `bench kv` compiles it, and runs its clippy.
@@ -58,27 +56,18 @@ pub(crate) fn run(options: &Options) -> Result<String> {
 fn format() -> Result<String> {
     succeed(cargo().args(["fmt", "--all", "--check"]))?;
     // Workspaces of their own.
-    for manifest in [FUZZ, FLOOR, OPENRAFT] {
+    for manifest in [FLOOR, OPENRAFT] {
         succeed(cargo().args(["fmt", "--manifest-path", manifest, "--check"]))?;
     }
     Ok(String::new())
 }
 
 fn clippy() -> Result<String> {
-    succeed(cargo().args([
-        "clippy",
-        "--locked",
-        "--workspace",
-        "--all-targets",
-        "--",
-        "-D",
-        "warnings",
-    ]))?;
-    let mut fuzz = cargo();
-    fuzz.args(["clippy", "--locked", "--manifest-path", FUZZ, "--target-dir"]);
-    fuzz.arg(target()).args(["--", "-D", "warnings"]);
+    let mut clippy = cargo();
+    clippy.args(["clippy", "--locked", "--workspace", "--all-targets"]);
+    clippy.args(["--features=quorate-fuzz/libfuzzer", "--", "-D", "warnings"]);
     // Nothing is linked, so that libFuzzer need not be built.
-    succeed(fuzz.env("CUSTOM_LIBFUZZER_PATH", "/libfuzzer.a"))?;
+    succeed(clippy.env("CUSTOM_LIBFUZZER_PATH", "/libfuzzer.a"))?;
     let mut floor = cargo();
     floor.args(["clippy", "--locked", "--manifest-path", FLOOR, "--target-dir"]);
     succeed(floor.arg(target().join("bench-floor")).args(["--", "-D", "warnings"]))?;

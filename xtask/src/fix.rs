@@ -20,9 +20,7 @@ pub(crate) fn run() -> Result<String> {
     // Clippy's own edits are not formatted, so this comes last.
     step("fix", "format", || {
         succeed(cargo().args(["fmt", "--all"]))?;
-        for manifest in [crate::ci::FUZZ, crate::ci::OPENRAFT] {
-            succeed(cargo().args(["fmt", "--manifest-path", manifest]))?;
-        }
+        succeed(cargo().args(["fmt", "--manifest-path", crate::ci::OPENRAFT]))?;
         Ok(String::new())
     })?;
     Ok("2 steps".to_owned())

@@ -1,6 +1,6 @@
 //! The fuzz targets: libFuzzer, guided by coverage that stable Rust can build.
 //!
-//! The crate `fuzz` has targets, corpus and a lock file of its own. Here it is built with the flags that make LLVM
+//! The crate `fuzz` has the targets and their corpus. Here it is built with the flags that make LLVM
 //! count the edges, and run one target after another. What is found stays in `target/fuzz`.
 
 use std::fs;
@@ -24,18 +24,15 @@ pub(crate) struct Options {
     /// The fuzzing time per target.
     #[arg(long, default_value_t = 60)]
     seconds: u32,
-    /// Replays the corpus and fuzzes each target for a few seconds, from the same seed each time.
-    #[arg(long, conflicts_with = "seconds")]
-    smoke: bool,
-    /// Only builds the targets.
-    #[arg(long, exclusive = true)]
-    build: bool,
+    /// The seed of the mutations [default: from the clock].
+    #[arg(long, default_value_t = 0, hide_default_value = true)]
+    seed: u64,
     /// Run only this input.
     #[arg(long, value_name = "FILE", requires = "target")]
     replay: Option<PathBuf>,
     /// Rebuild the committed corpus from the smallest known inputs that add coverage beyond the
     /// golden data.
-    #[arg(long, conflicts_with_all = ["smoke", "seconds", "replay"])]
+    #[arg(long, conflicts_with_all = ["seconds", "replay"])]
     minimise: bool,
 }
 
@@ -43,19 +40,18 @@ pub(crate) struct Options {
 struct Target {
     name: &'static str,
     max_len: u32,
-    smoke_seconds: u32,
 }
 
 const TARGETS: [Target; 9] = [
-    Target { name: "wire", max_len: 1024, smoke_seconds: 5 },
-    Target { name: "rpc", max_len: 1024, smoke_seconds: 5 },
-    Target { name: "log", max_len: 4096, smoke_seconds: 5 },
-    Target { name: "files", max_len: 1024, smoke_seconds: 5 },
-    Target { name: "replica", max_len: 1024, smoke_seconds: 5 },
-    Target { name: "controller", max_len: 1024, smoke_seconds: 5 },
-    Target { name: "security", max_len: 512, smoke_seconds: 5 },
-    Target { name: "stores", max_len: 4096, smoke_seconds: 1 },
-    Target { name: "extensions", max_len: 256, smoke_seconds: 1 },
+    Target { name: "wire", max_len: 1024 },
+    Target { name: "rpc", max_len: 1024 },
+    Target { name: "log", max_len: 4096 },
+    Target { name: "files", max_len: 1024 },
+    Target { name: "replica", max_len: 1024 },
+    Target { name: "controller", max_len: 1024 },
+    Target { name: "security", max_len: 512 },
+    Target { name: "stores", max_len: 4096 },
+    Target { name: "extensions", max_len: 256 },
 ];
 
 /// The most that a target may take in memory. An input's own bound is in the targets, and much tighter.
@@ -86,9 +82,6 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         bail!("there is no such target; there are {}", names.join(", "));
     }
     let binaries = build()?;
-    if options.build {
-        return Ok(format!("{} targets built, none run", targets.len()));
-    }
     if let ([target], Some(input)) = (&targets[..], &options.replay) {
         let input = std::path::absolute(input)?;
         succeed(command(target, &binaries).arg(&input))?;
@@ -128,14 +121,14 @@ fn build() -> Result<PathBuf> {
     let host = host()?;
     let folder = target().join("fuzz");
     let mut build = cargo();
-    build.current_dir(root().join("fuzz"));
-    build.args(["build", "--quiet", "--release", "--locked", "--target", &host, "--target-dir"]);
+    build.args(["build", "--quiet", "--locked", "--profile=fuzz", "--package=quorate-fuzz"]);
+    build.args(["--features=libfuzzer", "--target", &host, "--target-dir"]);
     // These would be taken instead of the flags, or beside them.
     build.arg(&folder).env("RUSTFLAGS", RUSTFLAGS).env_remove("CARGO_ENCODED_RUSTFLAGS");
     let start = Instant::now();
     succeed(&mut build).context("the targets do not build")?;
     println!("fuzz: built in {:.0} s", start.elapsed().as_secs_f64());
-    Ok(folder.join(host).join("release"))
+    Ok(folder.join(host).join("fuzz"))
 }
 
 fn host() -> Result<String> {
@@ -171,8 +164,8 @@ fn made(folder: PathBuf) -> Result<PathBuf> {
 }
 
 fn command(target: &Target, binaries: &Path) -> Command {
-    let mut command = Command::new(binaries.join(target.name));
-    command.current_dir(root()).stdin(Stdio::null());
+    let mut command = Command::new(binaries.join("quorate-fuzz"));
+    command.env("FUZZ_TARGET", target.name).current_dir(root()).stdin(Stdio::null());
     command.arg(format!("-max_len={}", target.max_len));
     command.arg(format!("-rss_limit_mb={RSS_MIB}"));
     command.arg(format!("-timeout={TIMEOUT_SECONDS}"));
@@ -183,18 +176,13 @@ fn command(target: &Target, binaries: &Path) -> Command {
 fn fuzz(target: &Target, binaries: &Path, options: &Options) -> Result<u64> {
     let name = target.name;
     let found = made(work_dir("found"))?;
-    // What covers something new is kept from run to run, but a smoke run is always the same.
-    let kept = match options.smoke {
-        true => emptied(work_dir("smoke").join(name))?,
-        false => made(work_dir("corpus").join(name))?,
-    };
-    let seconds = if options.smoke { target.smoke_seconds } else { options.seconds };
+    // Inputs that cover something new are kept from run to run.
+    let kept = made(work_dir("corpus").join(name))?;
     let mut run = command(target, binaries);
-    run.arg(format!("-max_total_time={seconds}"));
+    run.arg(format!("-max_total_time={}", options.seconds));
     run.arg(format!("-artifact_prefix={}/{name}-", found.display()));
-    if options.smoke {
-        run.arg("-seed=1");
-    }
+    // libFuzzer's seeds have 32 bits, and 0 makes it choose one.
+    run.arg(format!("-seed={}", options.seed % u64::from(u32::MAX)));
     run.args([kept, corpus(name), made(seeds_of(name))?]);
     let log = log_of(name, &mut run)?;
     let last = |word: &str| log.lines().rev().find(|line| line.contains(word));

@@ -7,10 +7,9 @@ use crate::step::{cargo, output, succeed};
 const INSTALL: &str = "cannot run cargo-deny; install it with `cargo install --locked \
     cargo-deny@0.19.0`, or take the prebuilt package from conda-forge";
 
-/// Checks every package of the workspace and of the fuzz targets.
+/// Checks every package of the workspace.
 pub(super) fn check_licences() -> Result<String> {
-    deny(&["--workspace", "--all-features"], &["licenses"])?;
-    deny(&["--manifest-path", super::FUZZ, "--all-features"], &["licenses"])
+    deny(&["--workspace", "--all-features"], &["licenses"])
 }
 
 /// Checks the packages of the shipped binary.

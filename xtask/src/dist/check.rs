@@ -49,7 +49,7 @@ pub(super) fn needs_kerberos(package: &Path) -> Result<String> {
 /// Packages the crates and builds each from its archive.
 pub(super) fn cargo_package() -> Result<String> {
     // These are never published, and may read files outside their own directories.
-    let excluded = ["xtask", "quorate-system-tests", "quorate-bench-*"];
+    let excluded = ["xtask", "quorate-system-tests", "quorate-fuzz", "quorate-bench-*"];
     let excluded = excluded.map(|name| format!("--exclude={name}"));
     succeed(cargo().args(["package", "--workspace", "--locked"]).args(excluded))?;
     Ok(String::new())
