@@ -15,11 +15,12 @@ use anyhow::{Context, Result};
 use quorate_testkit::stdout_of;
 
 use crate::case::Case;
-use crate::step::{cargo, root, step, succeed, target};
+use crate::scratch::cargo_in;
+use crate::step::{root, step, succeed, target};
 
 /// The version and commit of each release. Later ones support their interfaces and stored data.
-const RELEASES: [(&str, &str); 3] =
-    [("0.1.0", "4ab4841"), ("0.1.1", "db4b96c"), ("0.1.2", "48033233")];
+const RELEASES: [(&str, &str); 4] =
+    [("0.1.0", "4ab4841"), ("0.1.1", "db4b96c"), ("0.1.2", "48033233"), ("0.1.3", "4a9a00e3")];
 
 /// Flags of `cargo xtask compat`.
 #[derive(clap::Args)]
@@ -33,6 +34,12 @@ pub(crate) struct Options {
     /// A binary of the baseline, to use instead of building one. The default baseline is then 0.1.0.
     #[arg(long, value_name = "PATH")]
     baseline_binary: Option<PathBuf>,
+    /// For flags and json: use the baseline's recording in testdata, instead of its binary.
+    #[arg(long, requires = "baseline", conflicts_with = "baseline_binary")]
+    recorded: bool,
+    /// For flags and json: write that recording.
+    #[arg(long, requires = "baseline", conflicts_with = "recorded")]
+    record: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
@@ -49,6 +56,10 @@ enum Part {
     Api,
 }
 
+/// Both take a binary, a directory to work in, and the directory of the recording.
+type Record = fn(&Path, &Path, &Path) -> Result<()>;
+type Compare = fn(&Path, &Path, &Path) -> Result<String>;
+
 /// Runs the selected parts against each baseline, up to the first that fails.
 pub(crate) fn run(options: &Options) -> Result<String> {
     let baselines = match (&options.baseline, &options.baseline_binary) {
@@ -63,23 +74,36 @@ pub(crate) fn run(options: &Options) -> Result<String> {
 fn compare(options: &Options, baseline: &str) -> Result<String> {
     let release = RELEASES.into_iter().find(|it| it.0 == baseline || it.1 == baseline);
     let (name, commit) = release.unwrap_or((baseline, baseline));
-    let source = baseline_source(commit)?;
-    let with_binaries = |check: fn(&Path, &Path, &Path) -> Result<String>| {
-        let old = match &options.baseline_binary {
-            Some(path) => path.canonicalize().with_context(|| path.display().to_string())?,
-            None => build(&source)?,
-        };
-        Case::new("compat", move |stage| check(&old, &stage.binary, &stage.dir)).run()
+    let old = || match &options.baseline_binary {
+        Some(path) => path.canonicalize().with_context(|| path.display().to_string()),
+        None => build(&baseline_source(commit)?),
+    };
+    let with_recording = |record: Record, check: Compare| {
+        let old = (!options.recorded).then(old).transpose()?;
+        let kept = root().join("testdata").join(commit);
+        let kept = (options.recorded || options.record).then_some(kept);
+        let case = Case::new("compat", move |stage| {
+            let recording = kept.clone().unwrap_or_else(|| stage.dir.join("recording"));
+            if let Some(old) = &old {
+                fs::create_dir_all(&recording)?;
+                record(old, &stage.dir.join("old"), &recording).context("the baseline")?;
+            }
+            check(&stage.binary, &stage.dir.join("new"), &recording)
+        });
+        case.run()
     };
     let mut results = Vec::new();
     for part in &options.parts {
         step("compat", &format!("{part:?} against {name}").to_lowercase(), || {
             let result = match part {
-                Part::Flags => with_binaries(|old, new, _| flags::check(old, new)),
-                Part::Json => with_binaries(json::check),
-                Part::Upgrade => with_binaries(upgrade::check),
-                Part::Library => library::check(&source),
-                Part::Api => api::check(&source),
+                Part::Flags => with_recording(flags::record, flags::check),
+                Part::Json => with_recording(json::record, json::check),
+                Part::Upgrade => {
+                    let old = old()?;
+                    Case::new("compat", move |it| upgrade::check(&old, &it.binary, &it.dir)).run()
+                }
+                Part::Library => library::check(&baseline_source(commit)?),
+                Part::Api => api::check(&baseline_source(commit)?),
             };
             result.inspect(|result| results.push(result.clone()))
         })?;
@@ -109,43 +133,22 @@ fn baseline_source(commit: &str) -> Result<PathBuf> {
 
 /// Builds the baseline's binary without optimization, which is faster overall.
 fn build(source: &Path) -> Result<PathBuf> {
-    copy_dependencies(source)?;
-    let mut build = cargo();
-    build.args(["build", "--quiet", "--locked", "--package", "quorate", "--target-dir", "target"]);
-    succeed(build.args(["--config", "profile.dev.package.'*'.opt-level=0"]).current_dir(source))?;
-    Ok(source.join("target/debug/quorate"))
-}
-
-/// Starts the baseline's target directory from the manual's debug build, if there is one.
-///
-/// Quorate's own crates lose their fingerprints, so that they are rebuilt. Cargo identifies them by
-/// version and relative path, and would take today's code for the baseline's.
-fn copy_dependencies(source: &Path) -> Result<()> {
-    let (built, target) = (crate::manual::run_target().join("debug"), source.join("target"));
-    if !built.exists() || target.exists() {
-        return Ok(());
-    }
-    let copy = tempfile::tempdir_in(source)?;
-    let debug = copy.path().join("debug");
-    fs::create_dir(&debug)?;
-    let mut cp = Command::new("cp");
-    succeed(cp.args(["-a", ".fingerprint", "build", "deps"]).arg(&debug).current_dir(built))?;
-    for entry in fs::read_dir(debug.join(".fingerprint"))? {
-        let entry = entry?;
-        if entry.file_name().to_string_lossy().starts_with("quorate") {
-            fs::remove_dir_all(entry.path())?;
-        }
-    }
-    Ok(fs::rename(copy.keep(), target)?)
+    let output = source.join("target");
+    let mut build = cargo_in(source, &output)?;
+    build.args(["build", "--quiet", "--locked", "--package", "quorate"]);
+    succeed(build.args(["--config", "profile.dev.package.'*'.opt-level=0"]))?;
+    Ok(output.join("debug/quorate"))
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_gate_upgrades_from_the_latest_release() {
+    fn the_gate_and_the_release_compare_with_the_latest_release() {
         let [.., (latest, _)] = super::RELEASES;
-        let command = format!("compat flags json upgrade --baseline {latest}");
-        let mut checks = quorate_system_tests::checks::all();
-        assert!(checks.any(|it| it.suite == "package" && it.command == command), "{command}");
+        for (suite, parts) in [("package", "flags json --recorded "), ("code", "")] {
+            let command = format!("compat {parts}--baseline {latest}");
+            let mut checks = quorate_system_tests::checks::all();
+            assert!(checks.any(|it| it.suite == suite && it.command == command), "{command}");
+        }
     }
 }

@@ -11,21 +11,15 @@ use anyhow::{Context, Result};
 use quorate_testkit::{Process, stdout_of};
 
 pub(crate) use self::client::{Client, Status};
-use crate::scratch::Scratch;
 use crate::step::{cargo, step, succeed, target};
 
-/// Builds `kv` with a cargo profile, from the checkout or from its patched copy.
-pub(crate) fn build(check: &str, profile: &str, copy: Option<&Scratch>) -> Result<PathBuf> {
-    let target = copy.map_or_else(target, Scratch::target);
+/// Builds `kv` with a cargo profile.
+pub(crate) fn build(check: &str, profile: &str) -> Result<PathBuf> {
     step(check, "build kv", || {
-        let mut build = cargo();
-        build.args(["build", "--locked", "--package", "kv", "--profile", profile]);
-        if let Some(copy) = copy {
-            build.current_dir(copy.source());
-        }
-        succeed(build.arg("--target-dir").arg(&target)).map(|()| String::new())
+        succeed(cargo().args(["build", "--locked", "--package", "kv", "--profile", profile]))?;
+        Ok(String::new())
     })?;
-    Ok(target.join(if profile == "dev" { "debug" } else { profile }).join("kv"))
+    Ok(target().join(if profile == "dev" { "debug" } else { profile }).join("kv"))
 }
 
 /// A node's id and addresses.

@@ -29,7 +29,6 @@ use self::faults::{Injector, Kind};
 use self::history::Keys;
 use crate::network;
 use crate::random::Random;
-use crate::scratch::{self, Scratch};
 use crate::step::{output, step, target};
 use crate::{confine, go, kv};
 
@@ -39,7 +38,7 @@ const CHECK: &str = "linearizability";
 const BINARY: &str = "kv-faulty";
 
 /// The patch of `--plant`.
-const PLANT: &str = "read-unconfirmed.patch";
+const PLANT: &str = "read-unconfirmed";
 
 /// The fewest completed operations per second of a run, on average. Clients attempt about 300.
 const MIN_RATE: u64 = 30;
@@ -119,8 +118,8 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     let checker = go::build("xtask/porcupine")?.join("porcupine");
     let binary = match &options.binary {
         Some(path) => path.canonicalize().with_context(|| path.display().to_string())?,
-        None if options.plant => planted()?.with_file_name(BINARY),
-        None => kv::build(CHECK, "dev", None)?.with_file_name(BINARY),
+        None if options.plant => crate::planted::binary(CHECK, PLANT, BINARY, "")?,
+        None => kv::build(CHECK, "dev")?.with_file_name(BINARY),
     };
     let dir = target().join(CHECK).join(format!("{seed}-{}", process::id()));
     fs::create_dir_all(dir.join("tmp")).with_context(|| dir.display().to_string())?;
@@ -133,13 +132,6 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         fs::remove_dir_all(&dir).with_context(|| dir.display().to_string())?;
     }
     Ok(format!("seed {seed}, {figures}"))
-}
-
-fn planted() -> Result<PathBuf> {
-    let scratch = Scratch::open()?;
-    scratch.restore()?;
-    scratch.apply(&scratch::planted().join(PLANT))?;
-    kv::build(CHECK, "dev", Some(&scratch))
 }
 
 fn run_confined(dir: &Path, binary: &Path, seed: u64, plan: &Plan) -> Result<Summary> {

@@ -22,15 +22,13 @@ mod macos;
 mod manual;
 mod nightly;
 mod oracle;
-mod planted;
-mod scratch;
 mod sim;
 
 use std::process::ExitCode;
 
 use clap::Parser;
 use quorate_system_tests::{
-    Group, binary, case, confine, damage, demo, licenses, load, markdown, network, random, secure,
+    Group, binary, case, confine, damage, demo, licenses, load, markdown, network, planted, random, scratch, secure,
     step,
 };
 

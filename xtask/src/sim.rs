@@ -6,7 +6,8 @@ use std::process::{Command, ExitCode};
 
 use clap::Args;
 
-use crate::step::cargo;
+use crate::binary;
+use crate::step::root;
 
 /// Flags of `cargo xtask sim`: those of the simulator; `--help` tells them.
 #[derive(Args)]
@@ -26,27 +27,21 @@ pub(crate) struct ExploreOptions {
 
 /// Builds the simulator and runs it.
 pub(crate) fn run(options: &Options) -> ExitCode {
-    let flags = ["--features", "controller", "--bin", "quorate-sim", "--"];
-    finish("sim", cargo_run("quorate-sim").args(flags).args(&options.arguments))
+    run_tool("sim", &options.arguments)
 }
 
 /// Builds the explorer and runs it.
 pub(crate) fn explore(options: &ExploreOptions) -> ExitCode {
-    finish("explore", cargo_run("quorate-explore").args(["--", "--bound", &options.bound]))
+    run_tool("explore", &["--bound".into(), options.bound.clone().into()])
 }
 
-fn cargo_run(package: &str) -> Command {
-    let mut command = cargo();
-    command.args(["run", "--quiet", "--profile", "sim", "--package", package]);
-    command
-}
-
-fn finish(name: &str, command: &mut Command) -> ExitCode {
-    match command.status() {
+fn run_tool(name: &str, arguments: &[OsString]) -> ExitCode {
+    let run = |tool| Ok(Command::new(tool).args(arguments).current_dir(root()).status()?);
+    match binary::tool(&format!("quorate-{name}")).and_then(run) {
         Ok(status) if status.success() => ExitCode::SUCCESS,
         Ok(_) => ExitCode::FAILURE,
         Err(error) => {
-            println!("FAIL {name}: cargo does not start: {error}");
+            println!("FAIL {name}: cannot start it: {error:#}");
             ExitCode::FAILURE
         }
     }

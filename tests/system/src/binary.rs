@@ -14,26 +14,37 @@ pub const OVERRIDE: &str = "QUORATE_BIN";
 pub const POWER_CUT_SEED: &str = "QUORATE_POWER_CUT_SEED";
 
 /// The environment variable that replaces the power-cut build. It takes precedence over [`OVERRIDE`].
-const POWER_CUT_OVERRIDE: &str = "QUORATE_POWER_CUT_BIN";
+pub const POWER_CUT_OVERRIDE: &str = "QUORATE_POWER_CUT_BIN";
 
 /// The environment variable that replaces the self-contained build, to which [`OVERRIDE`] does not
 /// apply.
-const SELF_CONTAINED_OVERRIDE: &str = "QUORATE_SELF_CONTAINED_BIN";
+pub const SELF_CONTAINED_OVERRIDE: &str = "QUORATE_SELF_CONTAINED_BIN";
 
-/// Every environment variable that replaces a build.
-pub const OVERRIDES: [&str; 3] = [OVERRIDE, POWER_CUT_OVERRIDE, SELF_CONTAINED_OVERRIDE];
+/// The environment variable that names a directory with the simulator and the explorer.
+pub const TOOLS_OVERRIDE: &str = "QUORATE_SIM_DIR";
+
+/// Cargo's arguments for the simulator and the explorer.
+pub const BUILD_TOOLS: [&str; 7] = [
+    "build",
+    "--quiet",
+    "--locked",
+    "--profile=sim",
+    "--package=quorate-sim",
+    "--package=quorate-explore",
+    "--features=controller",
+];
 
 const POWER_CUT: &[&str] = &["--features", "power-cut"];
 const GSSAPI: &[&str] = &["--features", "gssapi"];
 
 /// Returns the release binary.
 pub fn release(check: &str) -> Result<PathBuf> {
-    overridden(check)?.map_or_else(|| build(check, None, &target(), &[]), Ok)
+    overridden(check)?.map_or_else(|| build(check, &target(), &[]), Ok)
 }
 
 /// Returns the binary with link-time optimization, as the packages have it.
 pub fn lto(check: &str) -> Result<PathBuf> {
-    overridden(check)?.map_or_else(|| build_as("lto", check, None, &target(), &[]), Ok)
+    overridden(check)?.map_or_else(|| build_as("lto", check, &target(), &[]), Ok)
 }
 
 /// Returns the binary for a benchmark. A smoke test does not wait for link-time optimization.
@@ -59,11 +70,11 @@ pub fn power_cut(check: &str) -> Result<PathBuf> {
     let is_set = std::env::var_os(POWER_CUT_OVERRIDE).is_some();
     let variable = if is_set { POWER_CUT_OVERRIDE } else { OVERRIDE };
     let Some(path) = named_by(variable, check)? else {
-        return build(check, None, &target().join("power-cut"), POWER_CUT);
+        return build(check, &target().join("power-cut"), POWER_CUT);
     };
     // An ordinary build would pass the check without ever losing a write.
     ensure!(
-        String::from_utf8_lossy(&std::fs::read(&path)?).contains(POWER_CUT_SEED),
+        contains(&path, POWER_CUT_SEED)?,
         "{variable}={} cannot simulate power cuts: build it with --features power-cut",
         path.display()
     );
@@ -72,14 +83,20 @@ pub fn power_cut(check: &str) -> Result<PathBuf> {
 
 /// Returns the build with Kerberos, which has its own target directory too.
 pub fn gssapi(check: &str) -> Result<PathBuf> {
-    let build = || build(check, None, &target().join("gssapi"), GSSAPI);
-    overridden(check)?.map_or_else(build, Ok)
+    gssapi_as("release", check)
 }
 
 /// Returns the build with Kerberos and link-time optimization, for packages.
 pub fn lto_gssapi(check: &str) -> Result<PathBuf> {
-    let build = || build_as("lto", check, None, &target().join("gssapi"), GSSAPI);
-    overridden(check)?.map_or_else(build, Ok)
+    gssapi_as("lto", check)
+}
+
+/// [`OVERRIDE`] applies only if its binary has Kerberos.
+fn gssapi_as(profile: &str, check: &str) -> Result<PathBuf> {
+    match overridden(check)? {
+        Some(path) if contains(&path, "libgssapi_krb5")? => Ok(path),
+        _ => build_as(profile, check, &target().join("gssapi"), GSSAPI),
+    }
 }
 
 /// Returns the images' build, which needs no shared library. It has its own target directory too.
@@ -97,9 +114,24 @@ pub fn self_contained(check: &str) -> Result<PathBuf> {
     Ok(dir.join("lto/quorate"))
 }
 
-/// Builds the power-cut binary of another source tree, regardless of [`OVERRIDE`].
-pub fn power_cut_of(check: &str, source: &Path, target: &Path) -> Result<PathBuf> {
-    build(check, Some(source), target, POWER_CUT)
+/// Returns `quorate-sim` or `quorate-explore`.
+pub fn tool(name: &str) -> Result<PathBuf> {
+    if let Some(dir) = std::env::var_os(TOOLS_OVERRIDE) {
+        return Ok(Path::new(&dir).join(name));
+    }
+    succeed(cargo().args(BUILD_TOOLS))?;
+    Ok(target().join("sim").join(name))
+}
+
+/// Makes Cargo build one binary, from the same crates as `cargo test --workspace`.
+pub fn build_debug<'a>(cargo: &'a mut Command, name: &str, features: &str) -> &'a mut Command {
+    // Any test target selects the features of the tests.
+    cargo.args(["build", "--quiet", "--locked", "--workspace", "--test=scripts"]);
+    cargo.args(["--bin", name, "--features", features])
+}
+
+fn contains(binary: &Path, text: &str) -> Result<bool> {
+    Ok(String::from_utf8_lossy(&std::fs::read(binary)?).contains(text))
 }
 
 fn overridden(check: &str) -> Result<Option<PathBuf>> {
@@ -114,31 +146,25 @@ fn named_by(variable: &str, check: &str) -> Result<Option<PathBuf>> {
     Ok(Some(path))
 }
 
-fn build(check: &str, source: Option<&Path>, target: &Path, features: &[&str]) -> Result<PathBuf> {
-    build_as("release", check, source, target, features)
+fn build(check: &str, target: &Path, features: &[&str]) -> Result<PathBuf> {
+    build_as("release", check, target, features)
 }
 
-fn build_as(
-    profile: &str,
-    check: &str,
-    source: Option<&Path>,
-    target: &Path,
-    features: &[&str],
-) -> Result<PathBuf> {
+fn build_as(profile: &str, check: &str, target: &Path, features: &[&str]) -> Result<PathBuf> {
     let path = target.join(profile).join("quorate");
     step(check, "build", || {
         let mut command = cargo();
         command.args(["build", "--profile", profile, "--locked", "--package", "quorate"]);
         command.args(features);
         command.arg("--target-dir").arg(target);
-        match source {
-            Some(source) => command.current_dir(source),
-            // Crates that the features do not affect are compiled once for all binaries.
-            None => command.env("CARGO_BUILD_BUILD_DIR", crate::step::target()),
-        };
+        // Crates that the features do not affect are compiled once for all binaries.
+        command.env("CARGO_BUILD_BUILD_DIR", crate::step::target());
         succeed(&mut command)?;
         Ok(path.display().to_string())
     })?;
     ensure!(path.exists(), "cargo did not build {}", path.display());
     Ok(path)
 }
+
+/// Every environment variable that replaces a build.
+pub const OVERRIDES: [&str; 3] = [OVERRIDE, POWER_CUT_OVERRIDE, SELF_CONTAINED_OVERRIDE];

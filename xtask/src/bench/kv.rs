@@ -246,7 +246,7 @@ fn build_go_programs() -> Result<PathBuf> {
 fn build_systems(options: &Options, go_programs: &Path) -> Result<Vec<System>> {
     let mut systems = Vec::new();
     if options.systems.contains(&Choice::Quorate) {
-        let build = || kv::build(CHECK, "release", None);
+        let build = || kv::build(CHECK, "release");
         let binary = harness::binary(options.binary.as_ref(), build)?;
         systems.push(System { name: QUORATE, kind: Kind::Quorate, binary });
     }

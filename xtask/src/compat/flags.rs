@@ -1,31 +1,47 @@
 //! Compares the command lines of two binaries, as their help describes them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::stdout_of;
+use serde::{Deserialize, Serialize};
 
-/// Checks every command of the old binary.
-pub(super) fn check(old: &Path, new: &Path) -> Result<String> {
-    let (mut commands, mut forms, mut breaks) = (0, 0, Vec::new());
-    let mut pending = vec![String::new()];
+const FILE: &str = "flags.json";
+
+/// Records the syntax of every command.
+pub(super) fn record(binary: &Path, _: &Path, recording: &Path) -> Result<()> {
+    let (mut commands, mut pending) = (BTreeMap::new(), vec![String::new()]);
     while let Some(path) = pending.pop() {
-        let (before, after) = (Help::of(old, &path)?, Help::of(new, &path)?);
+        let help = Help::of(binary, &path)?;
+        pending.extend(help.commands.iter().map(|name| format!("{path} {name}")));
+        commands.insert(path, help);
+    }
+    Ok(fs::write(recording.join(FILE), serde_json::to_string_pretty(&commands)? + "\n")?)
+}
+
+/// Checks every recorded command.
+pub(super) fn check(binary: &Path, _: &Path, recording: &Path) -> Result<String> {
+    let file = recording.join(FILE);
+    let text = fs::read(&file).with_context(|| file.display().to_string())?;
+    let commands: BTreeMap<String, Help> = serde_json::from_slice(&text)?;
+    let (mut forms, mut breaks) = (0, Vec::new());
+    for (path, before) in &commands {
+        let after = Help::of(binary, path)?;
         breaks.extend(before.breaks(&after).iter().map(|it| format!("quorate{path}: {it}")));
-        pending.extend(before.commands.iter().map(|name| format!("{path} {name}")));
-        commands += 1;
         forms += before.accepted.len();
     }
-    ensure!(commands > 1 && forms > 0, "cannot parse the baseline's help");
+    ensure!(commands.len() > 1 && forms > 0, "cannot parse the baseline's help");
     ensure!(breaks.is_empty(), "{}", breaks.join("; "));
-    Ok(format!("{forms} flags and values of {commands} commands"))
+    Ok(format!("{forms} flags and values of {} commands", commands.len()))
 }
 
 /// The syntax of one command.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 struct Help {
+    #[serde(skip)]
     commands: Vec<String>,
     /// Flags, short forms, listed values, defaults, environment variables and positional arguments.
     accepted: BTreeSet<String>,

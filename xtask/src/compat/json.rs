@@ -7,42 +7,36 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::{
-    End, NodeSpec, Process, ProcessCluster, TIMEOUT, matching_lines, run, wait_for,
+    End, Node, NodeSpec, Process, ProcessCluster, TIMEOUT, copy_dir, matching_lines, run, wait_for,
 };
 use serde_json::Value;
 
-/// Checks that the new binary prints every field that the old one prints.
-pub(super) fn check(old: &Path, new: &Path, dir: &Path) -> Result<String> {
-    let (mut before, mut after) = (Recorder::new(old), Recorder::new(new));
-    let written = before.live(&dir.join("old")).context("the baseline")?;
-    after.live(&dir.join("new"))?;
+const FACTS: &str = "json.txt";
+const DATA: &str = "data";
 
-    // Both read the files that the baseline wrote, first intact and then damaged.
-    let node = written.node(1)?;
-    let newest = |extension: &str| {
-        let files = fs::read_dir(node.log_dir())?.flatten().map(|entry| entry.path());
-        let newest = files.filter(|path| path.extension() == Some(extension.as_ref())).max();
-        newest.with_context(|| format!("no {extension} file"))
-    };
-    let (segment, snapshot) = (newest("log")?, newest("checkpoint")?);
-    for state in ["intact", "damaged"] {
-        for recorder in [&mut before, &mut after] {
-            recorder.command(state, "info --json --config", node.config())?;
-            recorder.command(state, "log dump --json", &segment)?;
-            recorder.command(state, "log verify --json", node.data())?;
-            recorder.command(state, "snapshot dump --json", &snapshot)?;
-            recorder.command(state, "snapshot list --json", node.data())?;
-            recorder.command(state, "snapshot verify --json", node.data())?;
-        }
-        for file in [&segment, &snapshot] {
-            let mut bytes = fs::read(file)?;
-            *bytes.get_mut(70).context("the file is too short")? ^= 1;
-            fs::write(file, bytes)?;
-        }
+/// Records the facts about a binary's output, and a data directory that it wrote.
+pub(super) fn record(binary: &Path, dir: &Path, recording: &Path) -> Result<()> {
+    let mut recorder = Recorder::new(binary);
+    let (cluster, data) = (recorder.live(dir)?, recording.join(DATA));
+    if data.exists() {
+        fs::remove_dir_all(&data)?;
     }
-    let missing: Vec<&str> = before.facts.difference(&after.facts).map(String::as_str).collect();
+    copy_dir(&cluster.node(1)?.data(), &data)?;
+    recorder.offline(cluster.node(1)?, &data)?;
+    let lines: String = recorder.facts.into_iter().map(|fact| fact + "\n").collect();
+    Ok(fs::write(recording.join(FACTS), lines)?)
+}
+
+/// Checks that a binary prints every recorded field, also when it reads the recorded directory.
+pub(super) fn check(binary: &Path, dir: &Path, recording: &Path) -> Result<String> {
+    let file = recording.join(FACTS);
+    let facts = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
+    let mut recorder = Recorder::new(binary);
+    let cluster = recorder.live(dir)?;
+    recorder.offline(cluster.node(1)?, &recording.join(DATA))?;
+    let missing: Vec<&str> = facts.lines().filter(|it| !recorder.facts.contains(*it)).collect();
     ensure!(missing.is_empty(), "no longer true: {}", missing.join("; "));
-    Ok(format!("{} JSON fields, types and exit codes", before.facts.len()))
+    Ok(format!("{} JSON fields, types and exit codes", facts.lines().count()))
 }
 
 /// Collects facts about a binary's output that a program could depend on.
@@ -107,6 +101,32 @@ impl Recorder<'_> {
         Ok(cluster)
     }
 
+    /// Gives a stopped node a copy of `data`, and reads it, first intact and then damaged.
+    fn offline(&mut self, node: &Node, data: &Path) -> Result<()> {
+        fs::remove_dir_all(node.data())?;
+        copy_dir(data, &node.data())?;
+        let newest = |extension: &str| {
+            let files = fs::read_dir(node.log_dir())?.flatten().map(|entry| entry.path());
+            let newest = files.filter(|path| path.extension() == Some(extension.as_ref())).max();
+            newest.with_context(|| format!("no {extension} file"))
+        };
+        let (segment, snapshot) = (newest("log")?, newest("checkpoint")?);
+        for state in ["intact", "damaged"] {
+            self.command(state, "info --json --config", node.config())?;
+            self.command(state, "log dump --json", &segment)?;
+            self.command(state, "log verify --json", node.data())?;
+            self.command(state, "snapshot dump --json", &snapshot)?;
+            self.command(state, "snapshot list --json", node.data())?;
+            self.command(state, "snapshot verify --json", node.data())?;
+            for file in [&segment, &snapshot] {
+                let mut bytes = fs::read(file)?;
+                *bytes.get_mut(70).context("the file is too short")? ^= 1;
+                fs::write(file, bytes)?;
+            }
+        }
+        Ok(())
+    }
+
     fn command(
         &mut self,
         state: &str,
@@ -134,7 +154,7 @@ impl Recorder<'_> {
 
 /// Adds the path of each field, and its type unless it is null.
 fn fields(path: &str, value: &Value, facts: &mut BTreeSet<String>) {
-    facts.insert(path.to_owned());
+    facts.insert(path.trim_end().to_owned());
     let kind = match value {
         Value::Null => return,
         Value::Bool(_) => "a boolean",

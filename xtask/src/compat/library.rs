@@ -17,8 +17,8 @@ use redis_protocol::resp2::types::OwnedFrame as Frame;
 
 use crate::case::{Case, Stage};
 use crate::kv::{Client, Layout, Member};
-use crate::scratch::Scratch;
-use crate::step::{cargo, root, succeed};
+use crate::scratch::{Scratch, cargo_in};
+use crate::step::{root, succeed};
 
 /// The commands that must be acknowledged in each phase.
 const COMMANDS: usize = 100;
@@ -28,10 +28,9 @@ pub(super) fn check(source: &Path) -> Result<String> {
     if !source.join("examples/kv").exists() {
         return Ok("it has no typed API to upgrade from".to_owned());
     }
-    let old = build(source, source, &source.join("target"), "")?;
-    let copy = Scratch::open()?;
-    copy.restore()?;
-    let new = build(&copy.source(), source, &copy.target(), "ledger/formats")?;
+    let old = build(source, source, "")?;
+    let copy = Scratch::open("compat/current", &Default::default())?;
+    let new = build(&copy.source, source, "ledger/formats")?;
     // The exact codecs came with format 2. They refuse unknown fields, and keep every float.
     let is_lossy = !source.join("crates/quorate-driver/src/app/codec/exact.rs").exists();
     let work = move |stage: &Stage| {
@@ -45,15 +44,16 @@ pub(super) fn check(source: &Path) -> Result<String> {
 }
 
 /// Builds both programs in a copy of a tree, and returns their directory.
-fn build(tree: &Path, baseline: &Path, target: &Path, features: &str) -> Result<PathBuf> {
+fn build(tree: &Path, baseline: &Path, features: &str) -> Result<PathBuf> {
     let ledger = tree.join("examples/ledger");
     copy_dir(&baseline.join("examples/kv/src"), &ledger.join("src"))?;
     copy_dir(&root().join("xtask/ledger"), &ledger)?;
     // Without --locked, because the lock file gains the new package.
-    let mut build = cargo();
+    let target = tree.join("target");
+    let mut build = cargo_in(tree, &target)?;
     build.args(["build", "--quiet", "--package=kv", "--package=ledger", "--features", features]);
-    build.args(["--config", "profile.dev.package.'*'.opt-level=0", "--target-dir"]).arg(target);
-    succeed(build.current_dir(tree))?;
+    build.args(["--config", "profile.dev.package.'*'.opt-level=0"]);
+    succeed(&mut build)?;
     Ok(target.join("debug"))
 }
 

@@ -1,7 +1,4 @@
-//! Copies of the tree with a fault in it. A harness that does not find these finds nothing.
-//!
-//! `xtask/planted/NAME.patch` has the fault and says in its head what it breaks. A patch that does not apply
-//! fails the run: it is to be made anew when the code that it breaks has changed.
+//! The planted bugs that the kill loop must detect.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -9,10 +6,8 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::ValueEnum;
 
-use crate::binary;
 use crate::case::name_of;
-use crate::scratch::{self, Scratch};
-use crate::step::step;
+use crate::planted;
 
 /// Which fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -31,13 +26,7 @@ impl fmt::Display for Plant {
     }
 }
 
-/// Copies the tree, breaks it and builds it.
+/// Returns a power-cut binary with the fault.
 pub(super) fn build(plant: Plant) -> Result<PathBuf> {
-    let scratch = Scratch::open()?;
-    step("kill-loop", "plant", || {
-        scratch.restore()?;
-        scratch.apply(&scratch::planted().join(format!("{plant}.patch")))?;
-        Ok(scratch.source().display().to_string())
-    })?;
-    binary::power_cut_of("kill-loop", &scratch.source(), &scratch.target())
+    planted::binary("kill-loop", &plant.to_string(), "quorate", "quorate/power-cut")
 }
