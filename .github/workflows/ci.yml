@@ -20,18 +20,13 @@ jobs:
       # The system tests create namespaces.
       options: --init --privileged
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: ./.github/actions/setup
+        with: {cache: '${{ matrix.part }}'}
       - run: .ci/run ${{ matrix.part }}
       - if: matrix.part == 'rust'
         run: PATH=$PWD/target/tools/bin:$PATH target/debug/xtask advisories --fetch
       - if: failure()
-        uses: actions/upload-artifact@v4
-        with:
-          name: logs-${{ matrix.part }}
-          path: |
-            target/system/**/*.log
-            target/system/**/*.txt
-            target/kill-loop/**/*.log
-            target/fuzz/found
+        uses: ./.github/actions/logs
+        with: {name: '${{ matrix.part }}'}

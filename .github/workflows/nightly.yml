@@ -1,4 +1,4 @@
-# The nightly suite, in groups because a hosted job ends after six hours.
+# The release suite, and a search with new seeds.
 name: nightly
 on:
   schedule:
@@ -7,38 +7,37 @@ on:
 permissions:
   contents: read
 jobs:
-  list:
-    runs-on: ubuntu-24.04
-    outputs:
-      groups: ${{ steps.list.outputs.groups }}
-    steps:
-      - uses: actions/checkout@v4
-        with: {persist-credentials: false}
-      - id: list
-        run: echo "groups=$(.ci/nightly --groups)" >>"$GITHUB_OUTPUT"
-  check:
-    needs: list
-    strategy:
-      fail-fast: false
-      matrix:
-        group: ${{ fromJSON(needs.list.outputs.groups) }}
+  release:
+    uses: ./.github/workflows/release-suite.yml
+  search:
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95-bookworm
       options: --init --privileged --ulimit nofile=65536
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: ./.github/actions/setup
-      - run: .ci/nightly ${{ matrix.group }}
-        timeout-minutes: 345
-      - if: failure()
-        uses: actions/upload-artifact@v4
+        with: {cache: suites}
+      # When each test last started, and the inputs that the fuzzer has kept.
+      - id: history
+        uses: actions/cache/restore@v5
         with:
-          name: logs-${{ matrix.group }}
           path: |
-            target/nightly
-            target/system/**/*.log
-            target/system/**/*.txt
-            target/kill-loop/**/*.log
-            target/fuzz/found
+            target/suites/search/started.json
+            target/fuzz/corpus
+          key: search-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: search-
+      # A hosted job ends after six hours.
+      - run: .ci/suite search --minutes 270
+        timeout-minutes: 345
+      - if: always()
+        uses: actions/cache/save@v5
+        with:
+          path: |
+            target/suites/search/started.json
+            target/fuzz/corpus
+          key: ${{ steps.history.outputs.cache-primary-key }}
+      - if: failure()
+        uses: ./.github/actions/logs
+        with: {name: search}

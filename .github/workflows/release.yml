@@ -8,6 +8,8 @@ permissions:
 jobs:
   gate:
     uses: ./.github/workflows/ci.yml
+  suite:
+    uses: ./.github/workflows/release-suite.yml
   build:
     strategy:
       matrix:
@@ -17,7 +19,7 @@ jobs:
       image: rust:1.95-bookworm
       options: --init --privileged
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with: {persist-credentials: false}
       - run: .ci/release build "$GITHUB_REF_NAME"
         env:
@@ -25,21 +27,21 @@ jobs:
           DEBEMAIL: ${{ vars.DEBEMAIL || 'root@localhost' }}
           # Overlay storage does not work on a container's own overlay.
           STORAGE_DRIVER: vfs
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.runner }}
           path: target/dist
           if-no-files-found: error
   publish:
-    needs: [gate, build]
+    needs: [gate, suite, build]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
       packages: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with: {persist-credentials: false}
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: {pattern: ubuntu-*, path: target/dist, merge-multiple: true}
       - run: .ci/release assemble "$GITHUB_REF_NAME"
       - run: .ci/release upload "$GITHUB_REF_NAME"

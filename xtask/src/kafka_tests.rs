@@ -33,6 +33,9 @@ pub(crate) struct Options {
     /// Run a subset that takes about two minutes.
     #[arg(long)]
     quick: bool,
+    /// Run every fourth test, starting at the remainder of this number.
+    #[arg(long, value_name = "N")]
+    quarter: Option<usize>,
     /// Keep earlier results, and run only the tests that are missing or failed unexpectedly.
     #[arg(long)]
     resume: bool,
@@ -60,7 +63,10 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     let all = harness.discover(&lists::read("classes.txt")?)?;
     let reasons = Reasons::parse(&lists::read("inapplicable.txt")?, &all)?;
     let tests = if options.quick { lists::named(&all, &lists::read("quick.txt")?)? } else { all };
-    let tests = lists::matching(tests, &options.words)?;
+    let mut tests = lists::matching(tests, &options.words)?;
+    if let Some(quarter) = options.quarter {
+        tests = tests.into_iter().skip(quarter % 4).step_by(4).collect();
+    }
     if options.list {
         tests.iter().for_each(|test| println!("{test}"));
         return Ok(format!("{} test methods listed", tests.len()));

@@ -20,16 +20,16 @@ mod kv;
 mod linearizability;
 mod macos;
 mod manual;
-mod nightly;
 mod oracle;
 mod sim;
+mod suites;
 
 use std::process::ExitCode;
 
 use clap::Parser;
 use quorate_system_tests::{
-    Group, binary, case, confine, damage, demo, licenses, load, markdown, network, planted, random, scratch, secure,
-    step,
+    Group, binary, case, confine, damage, demo, licenses, load, markdown, network, planted, random,
+    scratch, secure, step,
 };
 
 /// The load generator decodes millions of records.
@@ -45,8 +45,12 @@ enum Check {
     Ci(ci::Options),
     /// Checks the dependencies for known vulnerabilities.
     Advisories(advisories::Options),
-    /// Runs the full form of every check that CI shortens, and resumes a stopped run.
-    Nightly(nightly::Options),
+    /// Runs the checks that a release needs besides the gate.
+    Release(suites::release::Options),
+    /// Looks for rare faults with new seeds and long runs, for a given time.
+    Search(suites::search::Options),
+    /// Runs `release`, and then `search`.
+    Nightly(suites::NightlyOptions),
     /// Builds a tarball and a Debian package.
     Dist(dist::Options),
     /// Checks that programs and data directories of the baseline release still work.
@@ -99,7 +103,9 @@ fn main() -> ExitCode {
             Some(result) => result,
             None => return ExitCode::SUCCESS,
         },
-        Check::Nightly(options) => nightly::run(&options),
+        Check::Release(options) => suites::release::run(&options),
+        Check::Search(options) => suites::search::run(&options),
+        Check::Nightly(options) => suites::nightly(&options),
         Check::Dist(options) => dist::run(&options),
         Check::Compat(options) => compat::run(&options),
         Check::Manual(options) => manual::run(&options),

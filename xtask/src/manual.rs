@@ -12,7 +12,7 @@ use quorate_testkit::Release;
 use quorate_testkit::kafka::VERSIONS;
 
 use crate::binary;
-use crate::step::{cargo, output, root, step, succeed, target};
+use crate::step::{cargo, output, root, step, succeed};
 
 const CHECK: &str = "manual";
 
@@ -26,6 +26,9 @@ pub(crate) struct Options {
     /// Check only links and quoted messages, which needs no build and no Java.
     #[arg(long)]
     no_run: bool,
+    /// Run `cargo run` and `cargo install`, even if QUORATE_BIN could replace them.
+    #[arg(long, conflicts_with = "no_run")]
+    cargo: bool,
     /// The Kafka release of the broker and its tools.
     #[arg(long, default_value = VERSIONS[0])]
     version: String,
@@ -41,7 +44,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     }
     // Downloads and builds come first, because the pages run without a network.
     let kafka = Release::install(&options.version)?;
-    let substitute = match std::env::var_os(binary::OVERRIDE) {
+    let substitute = match std::env::var_os(binary::OVERRIDE).filter(|_| !options.cargo) {
         Some(_) => Some(binary::release(CHECK)?),
         None => step(CHECK, "build", build).map(|()| None)?,
     };
@@ -52,21 +55,9 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     Ok(format!("{text}, {} with Kafka {}{note}", PAGES.join(" and "), kafka.version()))
 }
 
-/// The target directory of the pages' `cargo run`. In the usual one, that command would wait for
-/// clippy, and replace the binary that the Cargo tests are running.
-pub(crate) fn run_target() -> PathBuf {
-    target().join("manual")
-}
-
 /// Builds what `cargo run` and `cargo install` need.
 fn build() -> Result<String> {
-    succeed(cargo().args(["build", "--locked", "--target-dir"]).arg(run_target()))?;
-    let mut release = cargo();
-    release.args(["build", "--locked", "--release"]);
-    if let Some(config) = std::env::var_os("QUORATE_CARGO_CONFIG") {
-        release.arg("--config").arg(config);
-    }
-    succeed(&mut release).map(|()| String::new())
+    succeed(cargo().args(["build", "--locked"])).map(|()| String::new())
 }
 
 /// Returns the files of the checkout that match a git pathspec and are not ignored.

@@ -6,7 +6,7 @@ use std::process::{Command, ExitCode};
 use anyhow::Result;
 use libtest_mimic::{Arguments, Trial};
 use quorate_system_tests::step::{root, succeed};
-use quorate_system_tests::{binary, checks, confine};
+use quorate_system_tests::{checks, confine};
 
 fn main() -> Result<ExitCode> {
     confine::run_if_confined();
@@ -17,11 +17,7 @@ fn main() -> Result<ExitCode> {
                 Some(case) => case.run().map(|summary| println!("PASS {}: {summary}", case.name)),
                 None => {
                     let mut xtask = Command::new(env!("CARGO_BIN_EXE_xtask"));
-                    if check.command.starts_with("manual") {
-                        // The README's commands build their own binary.
-                        xtask.env_remove(binary::OVERRIDE);
-                    }
-                    succeed(xtask.args(check.command.split(' ')).current_dir(root()))
+                    succeed(xtask.args(check.arguments()).current_dir(root()))
                 }
             };
             let trial = Trial::test(name, || run().map_err(|error| format!("{error:#}").into()));

@@ -1,5 +1,7 @@
 name: Set up
 description: Adds what the scripts in .ci expect to Rust's Debian image
+inputs:
+  cache: {description: Jobs with the same value share their compiled dependencies, required: true}
 runs:
   using: composite
   steps:
@@ -8,9 +10,14 @@ runs:
         git config --system --add safe.directory "$GITHUB_WORKSPACE"
         git config --system --add safe.directory "$GITHUB_WORKSPACE/.git"
       shell: bash
-    - uses: actions/setup-go@v5
+    - uses: actions/setup-go@v6
       with: {go-version-file: xtask/porcupine/go.mod, cache: false}
-    - uses: actions/setup-node@v4
+    - uses: actions/setup-node@v6
       with: {node-version: 22}
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@v3
       with: {init-shell: none}
+    # It keeps the downloads and the third-party crates, but none of ours.
+    - uses: Swatinem/rust-cache@v2
+      with:
+        shared-key: ${{ inputs.cache }}
+        cache-directories: kafka

@@ -165,6 +165,3 @@ fn build_as(profile: &str, check: &str, target: &Path, features: &[&str]) -> Res
     ensure!(path.exists(), "cargo did not build {}", path.display());
     Ok(path)
 }
-
-/// Every environment variable that replaces a build.
-pub const OVERRIDES: [&str; 3] = [OVERRIDE, POWER_CUT_OVERRIDE, SELF_CONTAINED_OVERRIDE];

@@ -32,7 +32,8 @@ const KAFKA_SCRIPTS: [(&str, &str); 5] = [
 ];
 
 /// Sets up the session. `quorate dev` runs in the background, in place of a second terminal. The
-/// test command is not run a second time: it must be the one that CI runs.
+/// test command is not run a second time: it must be the one that CI runs. `cargo install` reuses
+/// the build of `cargo run`; `dist --cargo` checks an optimized installation.
 const PRELUDE: &str = r#"
 set -euo pipefail
 trap 'echo "failed: $BASH_COMMAND" >&2' ERR
@@ -51,8 +52,8 @@ start_dev() {
 cargo() {
     case "${QUORATE_BIN:+substitute}:$*" in
         *:test*) grep -qxE " *step cargo $*( --no-fail-fast)?" .ci/run || { echo ".ci/run lacks cargo $*" >&2; exit 1; } ;;
-        ':run -- dev'*) start_dev env CARGO_TARGET_DIR="$RUN_TARGET" "$CARGO" "$@" ;;
-        :build* | :install*) command "$CARGO" "$@" ${QUORATE_CARGO_CONFIG:+--config "$QUORATE_CARGO_CONFIG"} ;;
+        ':run -- dev'*) start_dev "$CARGO" "$@" ;;
+        :install*) command "$CARGO" "$@" --debug ;;
         'substitute:run -- dev'*) start_dev "$QUORATE_BIN" "${@:3}" ;;
         substitute:install*) install -D "$QUORATE_BIN" "$CARGO_INSTALL_ROOT/bin/quorate" ;;
         *) echo "the manual check cannot run: cargo $*" >&2; exit 1 ;;
@@ -74,9 +75,9 @@ pub(super) fn run(page: &str, kafka: &Release, substitute: Option<&Path>) -> Res
     let mut bash = confine::command("bash", &tmp);
     bash.arg("-c").arg(script).stdin(Stdio::null());
     crate::step::remove_package_variables(&mut bash);
-    bash.env("SESSION", dir.path()).env("CHECKOUT", root()).env("RUN_TARGET", super::run_target());
+    bash.env("SESSION", dir.path()).env("CHECKOUT", root());
     bash.env("CARGO", cargo().get_program()).env("CARGO_TARGET_DIR", target());
-    bash.envs(substitute.map(|path| (binary::OVERRIDE, path)));
+    bash.env_remove(binary::OVERRIDE).envs(substitute.map(|path| (binary::OVERRIDE, path)));
     let result = Process::spawn(page, &mut bash)?.wait(TIMEOUT).and_then(|status| {
         ensure!(status.success(), "a command failed with {status}");
         check_output(&blocks, dir.path())
@@ -187,8 +188,7 @@ mod tests {
         fs::write(dir.path().join(".ci/run"), "step cargo test --all\n")?;
         let mut bash = Command::new("bash");
         bash.arg("-c").arg(script(&blocks)?).env("CARGO", "echo").env_remove(binary::OVERRIDE);
-        bash.env_remove("QUORATE_CARGO_CONFIG");
-        bash.envs(["HOME", "SESSION", "CHECKOUT", "RUN_TARGET"].map(|name| (name, dir.path())));
+        bash.envs(["HOME", "SESSION", "CHECKOUT"].map(|name| (name, dir.path())));
         quorate_testkit::stdout_of(&mut bash)?;
         check_output(&blocks, dir.path())
     }
@@ -196,7 +196,7 @@ mod tests {
     #[test]
     fn blocks_share_a_shell_and_call_cargo() {
         let page = "```sh\nA=x\ncargo test --all\n```\n\
-                    ```sh\ncargo install $A\n```\n```text\ninstall x\n```";
+                    ```sh\ncargo install $A\n```\n```text\ninstall x --debug\n```";
         run_page(page).expect("a valid page");
     }
 
