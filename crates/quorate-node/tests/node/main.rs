@@ -1,5 +1,6 @@
 //! Tests of running nodes. They share one binary, which is faster to build than one per file.
 
+mod app;
 mod damage;
 mod disks;
 mod handover;

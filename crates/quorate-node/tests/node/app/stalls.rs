@@ -11,7 +11,7 @@ use quorate_node::app::{
 use quorate_node::testing::Cluster;
 use tokio::task::JoinSet;
 
-use crate::{LONG, eventually};
+use crate::app::{LONG, eventually};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {

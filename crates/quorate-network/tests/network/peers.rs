@@ -1,14 +1,11 @@
 //! Outgoing requests against peers of every kind, on real sockets: each ends once, and none for ever.
 
-mod common;
-
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::*;
 use quorate_core::ids::{Endpoint, ListenerName, NodeId};
 use quorate_core::io::{CorrelationId, Destination};
 use quorate_core::message::code::*;
@@ -22,6 +19,8 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
+
+use crate::common::*;
 
 type Answer = Result<Response<Received>, Unreachable>;
 

@@ -2,8 +2,8 @@
 
 use std::sync::mpsc;
 
-use crate::fleet::wait_for;
-use crate::{cluster, write};
+use crate::app::fleet::wait_for;
+use crate::app::{cluster, write};
 
 #[tokio::test]
 async fn metrics_show_members_snapshots_and_the_loss_of_a_majority() {
@@ -69,7 +69,7 @@ async fn metrics_answer_while_the_application_is_blocked() {
 async fn a_new_leader_reports_a_voter_that_never_fetched_from_it() {
     // Only the closed connections may cause an election.
     let mut cluster =
-        crate::cluster_with(3, |it| it.configure(|it| it.core.fetch_timeout *= 8)).await;
+        crate::app::cluster_with(3, |it| it.configure(|it| it.core.fetch_timeout *= 8)).await;
     let dead = cluster.leader().await.unwrap();
     wait_for(&cluster.node(dead), |it| it.failures_tolerated == Some(1)).await;
     cluster.kill(dead).await;

@@ -11,7 +11,7 @@ use quorate_node::testing::Cluster;
 use quorate_node::{ApiKey, ErrorCode};
 use tokio::task::JoinSet;
 
-use crate::{cluster, cluster_with, list, write};
+use crate::app::{cluster, cluster_with, list, write};
 
 #[tokio::test]
 async fn writes_on_all_nodes_survive_leader_changes_and_are_applied_once() {
@@ -171,7 +171,8 @@ impl App for Echo {
 
 #[tokio::test]
 async fn a_reply_that_cannot_be_stored_stops_no_replica() {
-    let cluster = Cluster::start_with(1, |_| Echo, |it| it.timeout(crate::LONG)).await.unwrap();
+    let cluster =
+        Cluster::start_with(1, |_| Echo, |it| it.timeout(crate::app::LONG)).await.unwrap();
     let mut session = cluster.node(1).session().await.unwrap();
     for number in [0, 1] {
         assert_eq!(session.write(number).await.unwrap().reply.0, number);

@@ -8,7 +8,7 @@ use quorate_node::app::{App, Context, Result, Snapshot, SnapshotReader, WriteErr
 use quorate_node::testing::Cluster;
 use tokio::task::JoinSet;
 
-use crate::{LONG, cluster, eventually, list};
+use crate::app::{LONG, cluster, eventually, list};
 
 /// Counts the commands that it has begun.
 struct Slow(Arc<AtomicU64>);

@@ -6,8 +6,8 @@ use std::time::Duration;
 use quorate_node::app::{Builder, ReadError, Replicated, WriteError};
 use quorate_node::testing::Cluster;
 
-use crate::disk::{Stored, Sum, formatted, start};
-use crate::{LONG, alarms, eventually};
+use crate::app::disk::{Stored, Sum, formatted, start};
+use crate::app::{LONG, alarms, eventually};
 
 fn lossy(error: u64) -> Arc<Mutex<Stored>> {
     Arc::new(Mutex::new(Stored { error, ..Stored::default() }))

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use quorate_node::app::{App, Builder, Context, Replicated, Result, Snapshot, SnapshotReader};
 
-use crate::disk::formatted;
-use crate::fleet::Fleet;
-use crate::{LONG, eventually};
+use crate::app::disk::formatted;
+use crate::app::fleet::Fleet;
+use crate::app::{LONG, eventually};
 
 type Stored = Arc<Mutex<(Option<Duration>, Vec<(u64, Vec<u8>)>)>>;
 
@@ -91,7 +91,8 @@ async fn the_clock_begins_with_a_deadline_and_outlasts_restarts_snapshots_and_re
     let node = builder().max_format(2).start(Lease(stored.clone())).await.unwrap();
     let mut time = node.write((200, Vec::new())).await.unwrap().reply;
     assert_eq!((time, node.status().format), (Duration::ZERO, 2));
-    crate::fleet::wait_for(&node, |it| it.alarms.iter().any(|it| it.code == "clock-stopped")).await;
+    crate::app::fleet::wait_for(&node, |it| it.alarms.iter().any(|it| it.code == "clock-stopped"))
+        .await;
     node.shutdown().await.unwrap();
 
     for step in ["upgrade", "resume", "load", "restore"] {

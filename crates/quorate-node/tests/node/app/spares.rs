@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use quorate_node::app::VoterPool;
 
-use crate::fleet::{Fleet, wait_for};
-use crate::{List, list, write};
+use crate::app::fleet::{Fleet, wait_for};
+use crate::app::{List, list, write};
 
 fn pool(fleet: &Fleet) -> VoterPool {
     VoterPool::new(3, (1..=4).map(|id| (id, fleet.address(id))))

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use quorate_node::app::Metrics;
 
-use crate::fleet::{Fleet, wait_for};
-use crate::{list, write};
+use crate::app::fleet::{Fleet, wait_for};
+use crate::app::{list, write};
 
 /// Returns stopped nodes, and their backup with the command `a`.
 async fn backed_up() -> (Fleet, PathBuf) {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use quorate_node::app::{FormatError, Replicated, StartError};
 
-use crate::fleet::{Fleet, wait_for};
-use crate::{List, list, write};
+use crate::app::fleet::{Fleet, wait_for};
+use crate::app::{List, list, write};
 
 /// Waits until only `voter` keeps an empty node from voting, and checks that it does not give up.
 async fn assert_waits_for(node: &Replicated<List>, voter: i32) {
@@ -79,7 +79,7 @@ async fn a_replaced_disk_that_returns_does_not_vote() {
     fleet.stop(&[2]).await;
     std::fs::rename(fleet.dir(2), &volume).unwrap();
     fleet.start(&[2]).await;
-    crate::eventually(|| !fleet.dir(2).join("quorate-joining").exists()).await;
+    crate::app::eventually(|| !fleet.dir(2).join("quorate-joining").exists()).await;
     list(fleet.node(3)).await;
     fleet.stop(&[3]).await;
     write(fleet.node(2), "acknowledged").await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_node::app::{Builder, Metrics, Recovery, Replicated};
 
-use crate::{LONG, List};
+use crate::app::{LONG, List};
 
 pub(crate) struct Fleet {
     pub(crate) root: tempfile::TempDir,

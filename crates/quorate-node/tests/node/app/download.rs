@@ -11,7 +11,7 @@ use quorate_node::app::{self, App, Context, Replicated, Result, Snapshot, Snapsh
 use quorate_storage::{LOG_DIR, checkpoint};
 use quorate_testkit::{SlowLink, free_port};
 
-use crate::{LONG, cluster, eventually};
+use crate::app::{LONG, cluster, eventually};
 
 const ITEM_BYTES: usize = 64 << 10;
 

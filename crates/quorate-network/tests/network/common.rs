@@ -1,7 +1,5 @@
 //! What the tests of both sides need: messages, a raw connection, and the log.
 
-#![allow(dead_code)] // Each test file uses its part.
-
 use std::io::Write;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;

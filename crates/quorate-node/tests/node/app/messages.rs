@@ -5,7 +5,7 @@ use std::net::TcpListener;
 
 use quorate_node::app::{self, Replicated};
 
-use crate::{List, cluster, eventually, write};
+use crate::app::{List, cluster, eventually, write};
 
 #[track_caller]
 fn assert_for_programs(error: impl Error, advice: &str) {

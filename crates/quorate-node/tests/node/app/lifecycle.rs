@@ -8,7 +8,7 @@ use quorate_node::app::{
 };
 use quorate_node::{NotTaken, admin};
 
-use crate::{List, cluster, cluster_with, eventually, list, write};
+use crate::app::{List, cluster, cluster_with, eventually, list, write};
 
 #[tokio::test]
 async fn a_directory_is_formatted_once_and_dropping_the_node_releases_it() {
@@ -70,7 +70,7 @@ async fn a_failed_load_stops_the_node_and_a_failed_snapshot_does_not() {
     write(&node, "no snapshot").await;
     assert!(matches!(node.snapshot().await, Err(NotTaken::Failed(it)) if it == "no snapshot"));
     eventually(|| node.status().snapshot_error.as_deref() == Some("no snapshot")).await;
-    assert!(crate::alarms(&node).await.contains("snapshots-failing: node 1 cannot write"));
+    assert!(crate::app::alarms(&node).await.contains("snapshots-failing: node 1 cannot write"));
     assert_eq!(write(&node, "still running").await, 3);
     cluster.restart(1).await.unwrap();
     assert!(cluster.node(1).stopped().await.to_string().contains("cannot restore"));

@@ -9,7 +9,7 @@ use quorate_node::app::{
 };
 use quorate_node::testing::Cluster;
 
-use crate::{LONG, alarms, eventually};
+use crate::app::{LONG, alarms, eventually};
 
 /// A command is the version that it requires, and the reply is [`Context::version`].
 struct Release {

@@ -5,7 +5,7 @@ use std::process::Command;
 use quorate_node::app::{Replicated, SessionId};
 use quorate_testkit::stdout_of;
 
-use crate::{LONG, List, list, write};
+use crate::app::{LONG, List, list, write};
 
 #[tokio::test]
 async fn a_store_of_db4b96c_keeps_its_state_and_sessions() {
@@ -22,7 +22,7 @@ async fn a_store_of_db4b96c_keeps_its_state_and_sessions() {
     write(&node, "f").await;
     assert_eq!(list(&node).await, ["a", "b", "c", "d", "e", "f"]);
 
-    crate::eventually(|| node.status().format == 2).await;
+    crate::app::eventually(|| node.status().format == 2).await;
     node.snapshot().await.unwrap();
     node.shutdown().await.unwrap();
     let builder = Replicated::builder(dir.path()).listen("127.0.0.1:0").timeout(LONG);

@@ -1,7 +1,7 @@
 //! What a run recorded of a replica is a script of the core: its runner gives the same outputs, step by step.
 
 #[allow(dead_code)] // The runner reads files, too.
-#[path = "../../quorate-core/tests/script/mod.rs"]
+#[path = "../../../quorate-core/tests/script/mod.rs"]
 mod script;
 
 use std::collections::BTreeMap;

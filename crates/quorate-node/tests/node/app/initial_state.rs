@@ -6,9 +6,9 @@ use std::time::Duration;
 use quorate_node::app::{self, Builder, Recovery, Replicated};
 use quorate_node::testing::Cluster;
 
-use crate::LONG;
-use crate::disk::{Stored, Sum, formatted, start};
-use crate::fleet::{Fleet, wait_for};
+use crate::app::LONG;
+use crate::app::disk::{Stored, Sum, formatted, start};
+use crate::app::fleet::{Fleet, wait_for};
 
 fn database(sum: u64) -> Arc<Mutex<Stored>> {
     Arc::new(Mutex::new(Stored { sum, ..Stored::default() }))

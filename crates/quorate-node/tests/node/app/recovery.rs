@@ -8,9 +8,9 @@ use quorate_node::app::{
     self, Backup, BackupError, FormatError, Recovery, StartError, Stopped, WriteError,
 };
 
-use crate::disk::{Stored, formatted, start};
-use crate::fleet::{Fleet, wait_for};
-use crate::{List, list, write};
+use crate::app::disk::{Stored, formatted, start};
+use crate::app::fleet::{Fleet, wait_for};
+use crate::app::{List, list, write};
 
 const LOG: &str = "__cluster_metadata-0";
 
@@ -111,8 +111,8 @@ async fn a_state_on_disk_continues_if_it_is_within_the_restored_history() {
     let (dir, file) = (fleet.dir(1), fleet.root.path().join("backup"));
     app::format(&dir, "disk", 1).standalone(fleet.address(1)).unwrap();
     let stored = Arc::<Mutex<Stored>>::default();
-    let node = app::Replicated::builder(&dir).timeout(crate::LONG);
-    let node = node.start(crate::disk::Sum::on(&stored)).await.unwrap();
+    let node = app::Replicated::builder(&dir).timeout(crate::app::LONG);
+    let node = node.start(crate::app::disk::Sum::on(&stored)).await.unwrap();
     let mut states = vec![Stored::default()];
     for amount in [1, 10, 100, 1000, 10_000] {
         node.write(amount).await.unwrap();
@@ -252,8 +252,8 @@ async fn a_restore_with_an_end_offset_refuses_a_state_that_has_a_dropped_command
     let (dir, file) = (fleet.dir(1), fleet.root.path().join("backup"));
     app::format(&dir, "disk", 1).standalone(fleet.address(1)).unwrap();
     let stored = Arc::<Mutex<Stored>>::default();
-    let node = app::Replicated::builder(&dir).timeout(crate::LONG);
-    let node = node.start(crate::disk::Sum::on(&stored)).await.unwrap();
+    let node = app::Replicated::builder(&dir).timeout(crate::app::LONG);
+    let node = node.start(crate::app::disk::Sum::on(&stored)).await.unwrap();
     node.write(1).await.unwrap();
     let within = Arc::new(Mutex::new(stored.lock().unwrap().clone()));
     node.write(10).await.unwrap();

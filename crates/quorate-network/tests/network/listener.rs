@@ -1,13 +1,10 @@
 //! A listener on a real socket, and everything that peers do to it.
 
-mod common;
-#[path = "listener/service.rs"]
 mod service;
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::*;
 use quorate_core::ids::{Endpoint, Endpoints, Epoch, ListenerName, NodeId};
 use quorate_core::message::code::*;
 use quorate_core::message::*;
@@ -20,6 +17,8 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
+
+use crate::common::*;
 
 /// Only a test that advances the [`Clock`] reaches this timeout.
 const PATIENCE: Duration = Duration::from_secs(600);

@@ -76,7 +76,7 @@ pub(crate) async fn start(
     stored: &Arc<Mutex<Stored>>,
 ) -> Result<Replicated<Sum>, StartError> {
     let app = Sum::on(stored);
-    Replicated::builder(dir).listen("127.0.0.1:0").timeout(crate::LONG).start(app).await
+    Replicated::builder(dir).listen("127.0.0.1:0").timeout(crate::app::LONG).start(app).await
 }
 
 pub(crate) fn formatted(cluster: &str) -> tempfile::TempDir {

@@ -1,0 +1,6 @@
+//! Tests on real sockets. They share one binary, which is faster to build than several.
+
+mod common;
+mod listener;
+mod peers;
+mod probe;
