@@ -103,9 +103,18 @@ impl Field {
         }
     }
 
-    fn type_error(&self, error: &TokenStream) -> TokenStream {
+    /// Unwraps `result`, or returns its error with the field's name added.
+    ///
+    /// `map_err` would add a closure and an instance of itself for each field, which doubles the
+    /// time of a debug build.
+    fn or_return(&self, result: &TokenStream) -> TokenStream {
         let Field { name, .. } = self;
-        quote!(.map_err(|error: #error| error.within(#name)))
+        quote! {
+            match #result {
+                Ok(value) => value,
+                Err(error) => return Err(error.within(#name)),
+            }
+        }
     }
 }
 
@@ -146,7 +155,8 @@ fn wire_len(parsed: &Struct) -> TokenStream {
         let Field { ident, name, .. } = field;
         let present = field.present();
         let ctx = field.ctx();
-        let within = field.type_error(&error);
+        let size =
+            field.or_return(&quote!(::quorate_wire::codec::Wire::wire_len(&self.#ident, #ctx)));
         let refuse = refuse(field);
         let null = field.nullable_since.map(|since| {
             quote! {
@@ -158,7 +168,7 @@ fn wire_len(parsed: &Struct) -> TokenStream {
         quote! {
             if #present {
                 #null
-                len += ::quorate_wire::codec::Wire::wire_len(&self.#ident, #ctx)#within?;
+                len += #size;
             } #refuse
         }
     });
@@ -166,15 +176,14 @@ fn wire_len(parsed: &Struct) -> TokenStream {
         let Field { ident, .. } = field;
         let present = field.present();
         let is_default = field.is_default();
-        let within = field.type_error(&error);
+        let size =
+            field.or_return(&quote!(::quorate_wire::codec::Wire::wire_len(&self.#ident, ctx)));
         let refuse = refuse(field);
         quote! {
             if #present {
                 if !#is_default {
                     tags += 1;
-                    let size =
-                        ::quorate_wire::codec::Wire::wire_len(&self.#ident, ctx)#within?;
-                    len += ::quorate_wire::codec::tag_len(#tag, size);
+                    len += ::quorate_wire::codec::tag_len(#tag, #size);
                 }
             } #refuse
         }
@@ -277,7 +286,8 @@ fn read(parsed: &Struct) -> TokenStream {
         let present = field.present();
         let ctx = field.ctx();
         let default = field.default();
-        let within = field.type_error(&error);
+        let value =
+            field.or_return(&quote!(<#ty as ::quorate_wire::codec::Wire>::read(#ctx, reader)));
         let null = field.nullable_since.map(|since| {
             quote! {
                 if #ident.is_none() && ctx.version < #since {
@@ -287,7 +297,7 @@ fn read(parsed: &Struct) -> TokenStream {
         });
         quote! {
             let #ident: #ty = if #present {
-                <#ty as ::quorate_wire::codec::Wire>::read(#ctx, reader)#within?
+                #value
             } else {
                 #default
             };
@@ -303,10 +313,10 @@ fn read(parsed: &Struct) -> TokenStream {
     let arms = tagged_fields.iter().map(|(tag, field)| {
         let Field { ident, ty, name, .. } = field;
         let present = field.present();
-        let within = field.type_error(&error);
+        let value = field.or_return(&quote!(reader.tagged::<#ty>(ctx, #tag, size)));
         quote! {
             #tag if #present => {
-                #ident = reader.tagged::<#ty>(ctx, #tag, size)#within?;
+                #ident = #value;
             }
             #tag => return Err(reader.tag_not_in_version(#tag, ctx.version).within(#name)),
         }
@@ -344,6 +354,7 @@ fn read(parsed: &Struct) -> TokenStream {
     }
 }
 
+/// The methods are `#[inline]`, so only the crates that call them compile them.
 fn json(parsed: &Struct) -> TokenStream {
     let ident = &parsed.ident;
     let error = quote!(::quorate_wire::json::JsonError);
@@ -398,6 +409,7 @@ fn json(parsed: &Struct) -> TokenStream {
     quote! {
         #[cfg(feature = "json")]
         impl ::quorate_wire::json::Json for #ident {
+            #[inline]
             fn to_json(
                 &self,
                 ctx: ::quorate_wire::codec::Ctx,
@@ -407,6 +419,7 @@ fn json(parsed: &Struct) -> TokenStream {
                 ::quorate_wire::json::Value::Object(object)
             }
 
+            #[inline]
             fn from_json(
                 ctx: ::quorate_wire::codec::Ctx,
                 value: &::quorate_wire::json::Value,
@@ -417,6 +430,7 @@ fn json(parsed: &Struct) -> TokenStream {
                 Ok(message)
             }
 
+            #[inline]
             fn unknown_tags_at(
                 &mut self,
                 path: &[&str],
