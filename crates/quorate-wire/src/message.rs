@@ -5,12 +5,9 @@
 //! `..Default::default()` to get the schema defaults. A node does not necessarily serve every API
 //! defined here.
 
-#[cfg(feature = "vectors")]
-use serde_json::Value;
-
 use crate::codec::{Message, UnknownTags, Wire};
 #[cfg(feature = "vectors")]
-use crate::vectors::{Check, Checked};
+use crate::vectors::Schema;
 
 mod acls;
 mod add_raft_voter;
@@ -158,13 +155,14 @@ macro_rules! apis {
             }
         }
 
-        /// Checks a line of golden vectors against the request or response that bears this name.
+        /// Finds the request or response with this name, for the checks of golden vectors.
         #[cfg(feature = "vectors")]
-        pub(crate) fn check_named(name: &str, line: &Value, check: &impl Check) -> Option<Checked> {
+        #[inline]
+        pub(crate) fn schema_named(name: &str) -> Option<Schema> {
             match name {
                 $(
-                    $request::NAME => Some(check.check::<$request>(line)),
-                    $response::NAME => Some(check.check::<$response>(line)),
+                    $request::NAME => Some(Schema::of::<$request>()),
+                    $response::NAME => Some(Schema::of::<$response>()),
                 )*
                 _ => None,
             }

@@ -12,7 +12,7 @@ use crate::error::{DecodeError, DecodeErrorKind, EncodeError};
 #[cfg(feature = "json")]
 use crate::json::to_json;
 #[cfg(feature = "vectors")]
-use crate::vectors::{Check, Checked};
+use crate::vectors::Schema;
 
 mod brokers;
 mod configs;
@@ -94,11 +94,12 @@ macro_rules! records {
             }
         }
 
-        /// Checks a line of golden vectors against the record that bears this name.
+        /// Finds the record with this name, for the checks of golden vectors.
         #[cfg(feature = "vectors")]
-        pub(crate) fn check_named(name: &str, line: &Value, check: &impl Check) -> Option<Checked> {
+        #[inline]
+        pub(crate) fn schema_named(name: &str) -> Option<Schema> {
             match name {
-                $($record::NAME => Some(check.check::<$record>(line)),)*
+                $($record::NAME => Some(Schema::of::<$record>()),)*
                 _ => None,
             }
         }

@@ -10,13 +10,15 @@ use serde_json::Value;
 
 use crate::codec::Message;
 use crate::control;
-use crate::json::Json;
 use crate::message;
 use crate::metadata;
 
 mod batches;
 mod frames;
 mod messages;
+mod schema;
+
+pub(crate) use schema::Schema;
 
 /// The result of checking a vector file.
 #[derive(Debug, Default)]
@@ -49,7 +51,14 @@ impl Report {
 }
 
 /// Checks every line of a file.
+// This function and the lookups are `#[inline]`, so that only a caller compiles the JSON code of
+// every message.
+#[inline]
 pub fn check_file(text: &str) -> Report {
+    check_lines(text, schema_named)
+}
+
+fn check_lines(text: &str, schema_named: Lookup) -> Report {
     let mut report = Report::default();
     for (index, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
         let parsed = serde_json::from_str::<Value>(line);
@@ -57,7 +66,8 @@ pub fn check_file(text: &str) -> Report {
             Ok(line) => format!("line {}: {}", index + 1, title(line)),
             Err(_) => format!("line {}", index + 1),
         };
-        match parsed.map_err(|error| error.to_string()).and_then(|line| check_line(&line)) {
+        let parsed = parsed.map_err(|error| error.to_string());
+        match parsed.and_then(|line| check_line(&line, schema_named)) {
             Ok(Outcome::Passed) => report.passed += 1,
             Ok(Outcome::Stricter(why)) => {
                 report.passed += 1;
@@ -71,54 +81,49 @@ pub fn check_file(text: &str) -> Report {
 }
 
 /// What a line that did not fail came to.
-pub(crate) enum Outcome {
+enum Outcome {
     Passed,
     Stricter(String),
     LeftOut(String),
 }
 
-pub(crate) type Checked = Result<Outcome, String>;
+type Checked = Result<Outcome, String>;
 
-fn check_line(line: &Value) -> Checked {
+fn check_line(line: &Value, schema_named: Lookup) -> Checked {
     if line.get("kind").is_some() {
         return batches::check(line);
     }
     let name = string(line, "message")?;
+    let Some(schema) = schema_named(name) else { return Ok(Outcome::LeftOut(name.to_owned())) };
     let direction = line.get("direction").and_then(Value::as_str);
     let java = line.get("java").is_some();
     match (direction, java) {
-        (Some(_), _) => for_message(name, line, &frames::Frame),
-        (None, true) => for_message(name, line, &messages::Edge),
-        (None, false) => for_message(name, line, &messages::Plain),
+        (Some(_), _) => frames::check(&schema, line),
+        (None, true) => messages::check_edge(&schema, line),
+        (None, false) => messages::check_plain(&schema, line),
     }
 }
 
-/// A check of a line whose message has the type `M`.
-pub(crate) trait Check {
-    /// Checks the line.
-    fn check<M: Message + Json + PartialEq>(&self, line: &Value) -> Checked;
-}
+type Lookup = fn(&str) -> Option<Schema>;
 
-/// Finds the type that bears Kafka's name.
-fn for_message(name: &str, line: &Value, check: &impl Check) -> Checked {
+/// Finds the message type with Kafka's name.
+#[inline]
+fn schema_named(name: &str) -> Option<Schema> {
     macro_rules! others {
         ($($module:ident::{$($message:ident),*}),* $(,)?) => {
             match name {
-                $($($module::$message::NAME => check.check::<$module::$message>(line),)*)*
-                other => Ok(Outcome::LeftOut(other.to_owned())),
+                $($($module::$message::NAME => Some(Schema::of::<$module::$message>()),)*)*
+                _ => message::schema_named(name).or_else(|| metadata::schema_named(name)),
             }
         };
     }
-    let listed = message::check_named(name, line, check);
-    listed.or_else(|| metadata::check_named(name, line, check)).unwrap_or_else(|| {
-        others! {
-            message::{RequestHeader, ResponseHeader, DefaultPrincipalData, QuorumStateData},
-            control::{
-                LeaderChangeMessage, SnapshotHeaderRecord, SnapshotFooterRecord,
-                KRaftVersionRecord, VotersRecord
-            },
-        }
-    })
+    others! {
+        message::{RequestHeader, ResponseHeader, DefaultPrincipalData, QuorumStateData},
+        control::{
+            LeaderChangeMessage, SnapshotHeaderRecord, SnapshotFooterRecord,
+            KRaftVersionRecord, VotersRecord
+        },
+    }
 }
 
 fn title(line: &Value) -> String {

@@ -4,10 +4,11 @@ use bytes::{Bytes, BytesMut};
 use serde_json::Value;
 
 use super::messages::both_ways;
-use super::{Check, Checked, Outcome, hex, int16, member, same, same_bytes, string};
+use super::schema::Body;
+use super::{Checked, Outcome, Schema, hex, int16, member, same, same_bytes, string};
 use crate::codec::Message;
 use crate::frame::{SIZE_LEN, next_frame};
-use crate::json::{Json, to_json};
+use crate::json::to_json;
 use crate::message::{
     ApiKey, RequestHeader, ResponseHeader, request_header_version, response_header_version,
 };
@@ -15,43 +16,39 @@ use crate::message::{
 /// As large as a frame of the files may be.
 const MAX: usize = 1 << 20;
 
-/// A line with a frame: size, header, body.
-pub(super) struct Frame;
+/// Checks a line with a frame: size, header, body.
+pub(super) fn check(schema: &Schema, line: &Value) -> Checked {
+    let version = int16(line, "version")?;
+    let whole = hex(line, "hex")?;
+    let mut frame = unframe(&whole)?;
+    let header_version = int16(line, "headerVersion")?;
+    let api = ApiKey::from_code(int16(line, "apiKey")?).ok_or("no API has this key")?;
 
-impl Check for Frame {
-    fn check<M: Message + Json + PartialEq>(&self, line: &Value) -> Checked {
-        let version = int16(line, "version")?;
-        let whole = hex(line, "hex")?;
-        let mut frame = unframe(&whole)?;
-        let header_version = int16(line, "headerVersion")?;
-        let api = ApiKey::from_code(int16(line, "apiKey")?).ok_or("no API has this key")?;
-
-        let start = frame.clone();
-        let (expected, header) = match string(line, "direction")? {
-            "request" => {
-                let header = RequestHeader::read(&mut frame).map_err(|error| error.to_string())?;
-                same("API in the header", &header.request_api_key, &api.code())?;
-                same("version in the header", &header.request_api_version, &version)?;
-                (request_header_version(api, version), to_json(&header, header_version))
-            }
-            _ => {
-                let header = ResponseHeader::decode(header_version, &mut frame);
-                let header = header.map_err(|error| error.to_string())?;
-                (response_header_version(api, version), to_json(&header, header_version))
-            }
-        };
-        same("header version", &expected, &header_version)?;
-        same("header", &header, member(line, "header")?)?;
-        if member(line, "reencodes")?.as_bool() != Some(true) {
-            let body = M::decode_exact(version, frame).map_err(|error| error.to_string())?;
-            same("decoded", &to_json(&body, version), member(line, "json")?)?;
-            return Ok(Outcome::Passed);
+    let start = frame.clone();
+    let (expected, header) = match string(line, "direction")? {
+        "request" => {
+            let header = RequestHeader::read(&mut frame).map_err(|error| error.to_string())?;
+            same("API in the header", &header.request_api_key, &api.code())?;
+            same("version in the header", &header.request_api_version, &version)?;
+            (request_header_version(api, version), to_json(&header, header_version))
         }
-        both_ways::<M>(version, &frame, member(line, "json")?, None)?;
-        let body = M::decode_exact(version, frame.clone()).map_err(|error| error.to_string())?;
-        same_bytes("frame", &reframe(line, header_version, &start, &body)?, &whole)?;
-        Ok(Outcome::Passed)
+        _ => {
+            let header = ResponseHeader::decode(header_version, &mut frame);
+            let header = header.map_err(|error| error.to_string())?;
+            (response_header_version(api, version), to_json(&header, header_version))
+        }
+    };
+    same("header version", &expected, &header_version)?;
+    same("header", &header, member(line, "header")?)?;
+    if member(line, "reencodes")?.as_bool() != Some(true) {
+        let body = (schema.decode_exact)(version, frame).map_err(|error| error.to_string())?;
+        same("decoded", &body.json(version), member(line, "json")?)?;
+        return Ok(Outcome::Passed);
     }
+    both_ways(schema, version, &frame, member(line, "json")?, None)?;
+    let body = (schema.decode_exact)(version, frame.clone()).map_err(|error| error.to_string())?;
+    same_bytes("frame", &reframe(line, header_version, &start, &*body)?, &whole)?;
+    Ok(Outcome::Passed)
 }
 
 /// Takes the size off, and sees that no part of the frame passes for the whole.
@@ -70,11 +67,11 @@ fn unframe(whole: &Bytes) -> Result<Bytes, String> {
 }
 
 /// Writes header and body again, behind a size.
-fn reframe<M: Message>(
+fn reframe(
     line: &Value,
     header_version: i16,
     start: &Bytes,
-    body: &M,
+    body: &dyn Body,
 ) -> Result<Bytes, String> {
     let mut inner = BytesMut::new();
     let mut rest = start.clone();
@@ -87,7 +84,7 @@ fn reframe<M: Message>(
             .encode(header_version, &mut inner),
     };
     encoded
-        .and_then(|()| body.encode(int16(line, "version").unwrap_or_default(), &mut inner))
+        .and_then(|()| body.append_to(int16(line, "version").unwrap_or_default(), &mut inner))
         .map_err(|error| error.to_string())?;
     let size = u32::try_from(inner.len()).map_err(|error| error.to_string())?;
     Ok([&size.to_be_bytes()[..], &inner].concat().into())

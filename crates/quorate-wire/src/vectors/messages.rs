@@ -3,82 +3,80 @@
 use bytes::{Bytes, BytesMut};
 use serde_json::Value;
 
-use super::{Check, Checked, Outcome, hex, int16, member, same, same_bytes, string};
-use crate::codec::{Message, UnknownTags};
+use super::{Checked, Outcome, Schema, hex, int16, member, same, same_bytes, string};
+use crate::codec::UnknownTags;
 use crate::control::{self, ControlRecord};
-use crate::json::{Json, from_json, to_json};
 use crate::message::{ApiKey, request_header_version, response_header_version};
 use crate::metadata::{self, MetadataRecord};
 
-/// A line with bytes and the JSON that Kafka gives for them.
-pub(super) struct Plain;
-
-impl Check for Plain {
-    fn check<M: Message + Json + PartialEq>(&self, line: &Value) -> Checked {
-        let version = int16(line, "version")?;
-        if !M::VERSIONS.contains(&version) {
-            return Ok(Outcome::LeftOut(format!("{} v{version}", M::NAME)));
-        }
-        let bytes = hex(line, "hex")?;
-        if let Some(flexible) = line.get("flexible").and_then(Value::as_bool) {
-            same("flexible", &M::ctx(version).flexible, &flexible)?;
-        }
-        both_ways::<M>(version, &bytes, member(line, "json")?, line.get("unknownTags"))?;
-        prefixes::<M>(version, &bytes)?;
-        key::<M>(line)?;
-        header_version::<M>(version, line)?;
-        control(line, version, &bytes)?;
-        framed(line, version, &bytes)?;
-        Ok(Outcome::Passed)
+/// Checks a line with bytes and the JSON that Kafka gives for them.
+pub(super) fn check_plain(schema: &Schema, line: &Value) -> Checked {
+    let version = int16(line, "version")?;
+    if !schema.versions.contains(&version) {
+        return Ok(Outcome::LeftOut(format!("{} v{version}", schema.name)));
     }
+    let bytes = hex(line, "hex")?;
+    if let Some(flexible) = line.get("flexible").and_then(Value::as_bool) {
+        same("flexible", &(schema.ctx)(version).flexible, &flexible)?;
+    }
+    both_ways(schema, version, &bytes, member(line, "json")?, line.get("unknownTags"))?;
+    prefixes(schema, version, &bytes)?;
+    key(schema, line)?;
+    header_version(schema, version, line)?;
+    control(line, version, &bytes)?;
+    framed(line, version, &bytes)?;
+    Ok(Outcome::Passed)
 }
 
 /// Decodes and encodes, in one piece and vectored, and compares the computed size.
-pub(super) fn both_ways<M: Message + Json + PartialEq>(
+pub(super) fn both_ways(
+    schema: &Schema,
     version: i16,
     bytes: &Bytes,
     json: &Value,
     unknown: Option<&Value>,
 ) -> Result<(), String> {
-    let decoded = M::decode_exact(version, bytes.clone()).map_err(|error| error.to_string())?;
-    same("decoded", &to_json(&decoded, version), json)?;
+    let decoded =
+        (schema.decode_exact)(version, bytes.clone()).map_err(|error| error.to_string())?;
+    same("decoded", &decoded.json(version), json)?;
 
-    let mut built = from_json::<M>(version, json).map_err(|error| error.to_string())?;
+    let mut built = (schema.from_json)(version, json).map_err(|error| error.to_string())?;
     for tag in unknown.and_then(Value::as_array).into_iter().flatten() {
         let path: Vec<&str> = string(tag, "path")?.split('/').skip(1).collect();
         let tags: &mut UnknownTags = built
-            .unknown_tags_at(&path)
+            .tags_at(&path)
             .ok_or_else(|| format!("nothing keeps unknown tags at {path:?}"))?;
         let number = member(tag, "tag")?.as_u64().and_then(|number| u32::try_from(number).ok());
         tags.push(number.ok_or("a tag is not a number")?, hex(tag, "hex")?);
     }
-    if built != decoded {
+    if !built.equals(&*decoded) {
         return Err("the message built from JSON differs from the decoded message".into());
     }
     let mut encoded = BytesMut::new();
-    built.encode(version, &mut encoded).map_err(|error| error.to_string())?;
+    built.append_to(version, &mut encoded).map_err(|error| error.to_string())?;
     same_bytes("encoded", &encoded, bytes)?;
-    let len = built.encoded_len(version).map_err(|error| error.to_string())?;
+    let len = built.size(version).map_err(|error| error.to_string())?;
     same("computed length", &len, &bytes.len())?;
-    let parts = built.encode_vectored(version).map_err(|error| error.to_string())?;
+    let parts = built.parts(version).map_err(|error| error.to_string())?;
     same_bytes("encoded for a vectored write", &parts.concat(), bytes)
 }
 
 /// Whatever is cut short must be refused.
-fn prefixes<M: Message>(version: i16, bytes: &Bytes) -> Result<(), String> {
-    let taken = (0..bytes.len()).find(|len| M::decode(version, &mut bytes.slice(..*len)).is_ok());
+fn prefixes(schema: &Schema, version: i16, bytes: &Bytes) -> Result<(), String> {
+    let taken =
+        (0..bytes.len()).find(|len| (schema.decode)(version, &mut bytes.slice(..*len)).is_ok());
     taken.map_or(Ok(()), |len| Err(format!("decodes when cut after {len} bytes")))
 }
 
-fn key<M: Message>(line: &Value) -> Result<(), String> {
+fn key(schema: &Schema, line: &Value) -> Result<(), String> {
     let key = line.get("apiKey").or(line.get("controlType")).and_then(Value::as_i64);
-    same("key", &M::KEY.map(i64::from), &key)
+    same("key", &schema.key.map(i64::from), &key)
 }
 
-fn header_version<M: Message>(version: i16, line: &Value) -> Result<(), String> {
+fn header_version(schema: &Schema, version: i16, line: &Value) -> Result<(), String> {
     let Some(expected) = line.get("headerVersion").and_then(Value::as_i64) else { return Ok(()) };
-    let api = M::KEY.and_then(ApiKey::from_code).ok_or("no API has this key")?;
-    let ours = match M::NAME.ends_with("Request") {
+    let api = schema.key.and_then(ApiKey::from_code).ok_or("no API has this key")?;
+    let ours = match schema.name.ends_with("Request") {
         true => request_header_version(api, version),
         false => response_header_version(api, version),
     };
@@ -122,30 +120,26 @@ fn framed(line: &Value, version: i16, body: &Bytes) -> Result<(), String> {
     }
 }
 
-/// A line with odd bytes and what Java's reader says of them.
-pub(super) struct Edge;
-
-impl Check for Edge {
-    fn check<M: Message + Json + PartialEq>(&self, line: &Value) -> Checked {
-        let version = int16(line, "version")?;
-        let mut bytes = hex(line, "hex")?;
-        let decoded = M::decode(version, &mut bytes);
-        match (string(line, "java")?, decoded) {
-            ("ok", Ok(message)) => {
-                same("decoded", &to_json(&message, version), member(line, "json")?)?;
-                let left = member(line, "bytesLeft")?.as_u64();
-                same("bytes left", &u64::try_from(bytes.len()).ok(), &left)?;
-                Ok(Outcome::Passed)
-            }
-            ("error", Err(_)) => Ok(Outcome::Passed),
-            ("ok", Err(error)) if error.is_stricter_than_java() => {
-                Ok(Outcome::Stricter(error.to_string()))
-            }
-            ("ok", Err(error)) => Err(format!("rejected input that Kafka accepts: {error}")),
-            ("error", Ok(_)) => {
-                Err(format!("accepted input that Kafka rejects: {}", string(line, "error")?))
-            }
-            (other, _) => Err(format!("`java` is {other}")),
+/// Checks a line with odd bytes and what Java's reader says of them.
+pub(super) fn check_edge(schema: &Schema, line: &Value) -> Checked {
+    let version = int16(line, "version")?;
+    let mut bytes = hex(line, "hex")?;
+    let decoded = (schema.decode)(version, &mut bytes);
+    match (string(line, "java")?, decoded) {
+        ("ok", Ok(message)) => {
+            same("decoded", &message.json(version), member(line, "json")?)?;
+            let left = member(line, "bytesLeft")?.as_u64();
+            same("bytes left", &u64::try_from(bytes.len()).ok(), &left)?;
+            Ok(Outcome::Passed)
         }
+        ("error", Err(_)) => Ok(Outcome::Passed),
+        ("ok", Err(error)) if error.is_stricter_than_java() => {
+            Ok(Outcome::Stricter(error.to_string()))
+        }
+        ("ok", Err(error)) => Err(format!("rejected input that Kafka accepts: {error}")),
+        ("error", Ok(_)) => {
+            Err(format!("accepted input that Kafka rejects: {}", string(line, "error")?))
+        }
+        (other, _) => Err(format!("`java` is {other}")),
     }
 }
