@@ -180,6 +180,7 @@ fn a_stuck_raft_thread_is_reported_without_stale_metrics() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_stuck_apply_thread_is_reported() {
     let running = Running::start();
     running.block("quorate-apply", "not ready: unresponsive: the apply thread");
@@ -221,6 +222,7 @@ fn a_node_is_catching_up_until_it_has_loaded_its_snapshot() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_node_with_a_stalled_disk_is_live_but_not_ready() {
     let running = Running::start();
     set_stuck("quorate-commit");

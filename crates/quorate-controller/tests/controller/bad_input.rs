@@ -57,6 +57,7 @@ fn the_encoded_size_of_a_batch_is_limited_with_and_without_validate_only() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_request_that_is_too_large_to_decode_gets_an_error_for_each_entry() {
     let request = creation((0..300_000).map(|n| topic(&n.to_string(), 1, 1)));
     assert_too_large(&mut cluster(), &request, "16777216 bytes of decoded entries.");

@@ -20,6 +20,7 @@ fn topic_records(number: i32, indexes: impl Iterator<Item = i32>) -> Vec<Metadat
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_partition_takes_few_bytes_and_no_allocation_of_its_own() {
     // Partitions per topic, the distance between their indexes, and the bytes allowed for each.
     for (size, stride, limit) in

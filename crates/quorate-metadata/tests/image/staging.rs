@@ -168,17 +168,27 @@ fn offsets(state: &Metadata) -> Vec<Offset> {
     brokers.chain(state.summary().features_offset()).collect()
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(64) })]
-
-    #[test]
-    fn staging_and_rollback_equal_replay(steps in prop::collection::vec(step(), 1..200)) {
+fn compare_with_replay(cases: u32) {
+    let config =
+        ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(cases) };
+    proptest!(config, |(steps in prop::collection::vec(step(), 1..200))| {
         let mut pair = Pair::new();
         for step in steps.into_iter().chain([Step::Rollback]) {
             pair.run(step);
             pair.check();
         }
-    }
+    });
+}
+
+#[test]
+fn staging_and_rollback_equal_replay() {
+    compare_with_replay(12);
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn staging_and_rollback_equal_replay_in_full() {
+    compare_with_replay(64);
 }
 
 #[test]

@@ -102,6 +102,7 @@ impl Quorum {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_damaged_voter_does_not_elect_a_lagging_one() {
     let damages: [fn(&Quorum); 3] = [
         |quorum| quorum.flip(2, "log"),

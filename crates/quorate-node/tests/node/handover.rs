@@ -140,6 +140,7 @@ fn work_that_starts_during_a_transfer_continues_when_the_transfer_fails() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn unfinished_work_does_not_keep_a_blocked_leader() {
     run(async {
         let (_cluster, _, shared) = working(3, 1 << 30, Duration::from_secs(600)).await;

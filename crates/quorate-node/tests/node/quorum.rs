@@ -93,6 +93,7 @@ fn a_single_voter_leads_and_keeps_what_it_committed() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn observers_get_what_only_the_disk_has_and_what_comes_next() {
     const RECORDS: usize = 3000;
     run(async {

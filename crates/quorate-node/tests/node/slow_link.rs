@@ -103,6 +103,7 @@ fn a_batch_that_takes_longer_than_the_timeouts_arrives() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_slow_voter_catches_up_while_the_leader_depends_on_it() {
     let carried = run(catch_up(24, 50_000, true));
     assert!(carried > 1_190_000, "{carried}");

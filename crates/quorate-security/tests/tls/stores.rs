@@ -6,10 +6,9 @@ use quorate_testkit::pki::Authority;
 
 use super::*;
 
-#[test]
-fn stores_work_with_both_protocol_versions() {
+fn connect_with_stores(step: usize) {
     let (node, short) = ("CN=localhost,O=Example", "CN=localhost");
-    for (keystore, truststore, principal) in [
+    let cases = [
         ("tutorial.jks", "trust.jks", short),
         ("openssl.p12", "trust.p12", node),
         ("openssl-legacy.p12", "trust-openssl.p12", node),
@@ -29,12 +28,24 @@ fn stores_work_with_both_protocol_versions() {
         ("fixed-certificate.pem", "ca.crt", node),
         ("fixed-key.p12", "fixed-key.p12", short),
         ("fixed-store.p12", "fixed-store.p12", short),
-    ] {
+    ];
+    for (keystore, truststore, principal) in cases.into_iter().step_by(step) {
         for version in ["TLSv1.2", "TLSv1.3"] {
             let pairs = with(stores(keystore, truststore), &[("ssl.enabled.protocols", version)]);
             assert_eq!(start(&pairs).as_deref(), Ok(principal), "{keystore} {version}");
         }
     }
+}
+
+#[test]
+fn stores_work_with_both_protocol_versions() {
+    connect_with_stores(7);
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn stores_work_with_both_protocol_versions_in_full() {
+    connect_with_stores(1);
 }
 
 #[test]
@@ -76,6 +87,7 @@ fn a_wrong_password_names_its_key() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn pkcs12_stores_may_be_in_ber_or_have_a_key_password() {
     let content = std::fs::read(data("bouncy-castle.p12")).unwrap();
     assert_eq!(content[..2], [0x30, 0x80], "the length is indefinite");
@@ -120,14 +132,13 @@ fn inline_pem_may_be_on_one_line() {
     }
 }
 
-#[test]
-fn a_damaged_jks_store_never_panics() {
+fn damage_jks_store(step: usize) {
     let file = tempfile::NamedTempFile::new().unwrap();
     let content = std::fs::read(data("tutorial.jks")).unwrap();
     // Without the store's password, no checksum hides the damage from the decoder.
     let path = file.path().to_str().unwrap();
     let settings = Settings::new([("ssl.keystore.location", path), ("ssl.key.password", "wrong")]);
-    for at in 0..content.len() {
+    for at in (0..content.len()).step_by(step) {
         let mut changed = content.clone();
         changed[at] = 0xff;
         for damaged in [&changed[..], &content[..at]] {
@@ -136,6 +147,17 @@ fn a_damaged_jks_store_never_panics() {
             ServerTls::new(&settings).unwrap_err();
         }
     }
+}
+
+#[test]
+fn a_damaged_jks_store_never_panics() {
+    damage_jks_store(13);
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn a_damaged_jks_store_never_panics_in_full() {
+    damage_jks_store(1);
 }
 
 #[test]

@@ -4,6 +4,12 @@ use quorate_driver::app::{App, Context, Result, Snapshot, SnapshotReader};
 use quorate_sim::app::{Chain, SCENARIO, check};
 
 #[test]
+fn one_seed_passes() {
+    check(0..1, Chain::default, |number| number).unwrap();
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
 fn a_few_seeds_pass_with_retries_and_evictions() {
     let statistics = check(0..6, Chain::default, |number| number).unwrap();
     assert_eq!(statistics.rare(SCENARIO.name), [""; 0], "{}", statistics.table());
@@ -70,6 +76,7 @@ impl App for Hidden {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn the_digest_shows_a_lost_field_that_only_a_new_version_uses() {
     check(0..2, || Hidden(0), |_| 0).unwrap();
     let error = check(0..6, || Hidden(0), |_| 1).unwrap_err();

@@ -14,15 +14,27 @@ fn last_line(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).lines().last().unwrap_or_default().to_owned()
 }
 
-#[test]
-fn two_processes_agree_on_every_seed() {
-    let output = sim(&["--seeds", "3", "--against", SIM]);
+fn compare_processes(seeds: &str) {
+    let output = sim(&["--seeds", seeds, "--against", SIM]);
     let last = last_line(&output);
     assert!(output.status.success(), "{last}");
-    assert!(last.starts_with("PASS sim: default: 3 seeds give the same digests"), "{last}");
+    let expected = format!("PASS sim: default: {seeds} seeds give the same digests");
+    assert!(last.starts_with(&expected), "{last}");
 }
 
 #[test]
+fn two_processes_agree_on_every_seed() {
+    compare_processes("1");
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn two_processes_agree_on_every_seed_in_full() {
+    compare_processes("3");
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
 fn a_run_that_is_killed_goes_on_where_it_was() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("done");

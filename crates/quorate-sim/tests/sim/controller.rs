@@ -9,6 +9,12 @@ use quorate_sim::statistics::Statistics;
 const FIRST_SEED: u64 = 32;
 
 #[test]
+fn one_seed_passes() {
+    assert_eq!(run(&SCENARIO.draw(FIRST_SEED), FIRST_SEED, &Controllers::default()).failure, None);
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
 fn a_few_seeds_pass_and_hit_every_controller_counter() {
     let mut statistics = Statistics::default();
     for seed in (FIRST_SEED..).step_by(2).take(30) {
@@ -27,6 +33,7 @@ fn a_few_seeds_pass_and_hit_every_controller_counter() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_seed_gives_the_same_run_with_and_without_a_trace() {
     let plan = SCENARIO.draw(FIRST_SEED);
     let (traced, lines) = run_traced(&plan, FIRST_SEED, &Controllers::default());

@@ -65,6 +65,14 @@ fn replay(recording: &Recording) -> usize {
 
 #[test]
 fn what_a_replica_was_told_is_a_script_of_the_core() {
+    let (_, recordings) = run_recorded(&scenarios::find("old-voters").unwrap().draw(1), 1, &Ledger);
+    let steps: usize = recordings.values().map(replay).sum();
+    assert!(steps > 100, "{steps} steps");
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn what_a_replica_was_told_is_a_script_of_the_core_in_full() {
     let (mut steps, mut told) = (0, String::new());
     // A transfer is not recorded, so these are seeds in which no lagging leader hands over.
     for (scenario, seed) in [
@@ -141,6 +149,7 @@ impl Workload for Odd {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn the_story_of_a_failure_has_a_script_that_runs() {
     const SHORT: Scenario = Scenario {
         name: "short",

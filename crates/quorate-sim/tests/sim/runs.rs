@@ -1,6 +1,8 @@
 //! The simulator itself: it gives the same run twice, its scenarios hold, an embedder's state machine fits in, and
 //! a failure becomes a short story.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_core::guard::Guard;
@@ -16,11 +18,10 @@ use quorate_sim::statistics::Statistics;
 use quorate_sim::story;
 use quorate_sim::workload::{Ledger, Workload};
 
-#[test]
-fn a_seed_is_one_run() {
+fn run_twice(seeds: Range<u64>) {
     let scenario = &scenarios::ALL[0];
     let mut digests = Vec::new();
-    for seed in 2..5 {
+    for seed in seeds.clone() {
         let plan = scenario.draw(seed);
         let (first, lines) = run_traced(&plan, seed, &Ledger);
         let second = run(&plan, seed, &Ledger);
@@ -29,20 +30,41 @@ fn a_seed_is_one_run() {
         digests.push(first.digest);
     }
     digests.dedup();
-    assert_eq!(digests.len(), 3, "seeds differ");
+    assert_eq!(digests.len(), seeds.count(), "seeds differ");
 }
 
 #[test]
-fn every_scenario_holds() {
-    for scenario in scenarios::ALL {
-        let (statistics, failed) =
-            run_seeds(scenario, 0..1, Options::with_jobs(1), &Ledger).unwrap();
-        assert_eq!(failed, None, "{}", scenario.name);
-        assert_eq!(statistics.runs, 1);
+fn a_seed_is_one_run() {
+    run_twice(2..3);
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn a_seed_is_one_run_in_full() {
+    run_twice(2..5);
+}
+
+fn run_first_seed(scenario: &'static Scenario) {
+    let (statistics, failed) = run_seeds(scenario, 0..1, Options::with_jobs(1), &Ledger).unwrap();
+    assert_eq!(failed, None, "{}", scenario.name);
+    assert_eq!(statistics.runs, 1);
+}
+
+#[test]
+fn a_few_scenarios_hold() {
+    for name in ["isolated-leader", "killed-leader", "single-voter"] {
+        run_first_seed(scenarios::find(name).unwrap());
     }
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
+fn every_scenario_holds() {
+    scenarios::ALL.iter().for_each(run_first_seed);
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
 fn every_guard_is_reached() {
     let mut due = 0;
     for scenario in scenarios::ALL {
@@ -126,6 +148,7 @@ fn an_embedders_state_machine_is_compared_over_nodes() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_failure_becomes_a_short_story() {
     // Whoever expects that no leader ever falls is told how one does.
     const STABLE: Scenario = Scenario {
@@ -163,14 +186,12 @@ fn a_failure_becomes_a_short_story() {
 
 /// The winner writes its vote, its leadership and one batch. The other voter writes its vote, the
 /// leader and that batch, and one more state if it learns of the epoch before it is asked to vote.
-#[test]
-fn an_election_writes_two_states_and_a_batch() {
-    const SEEDS: u64 = 100;
+fn count_election_writes(seeds: u64) {
     // Whether a state has a vote, and whether it has a leader.
     let (heard, vote, leads, follows) =
         ((false, false), (true, false), (false, true), (true, true));
     let mut ordinary = 0;
-    for seed in 0..SEEDS {
+    for seed in 0..seeds {
         let mut plan = Plan::calm(3, 0, seed % 2 == 0, 9 * SECOND);
         plan.network.silent = 0;
         let (who, down, at) = (Target::Leader, 10 * MS, 8 * SECOND);
@@ -208,7 +229,18 @@ fn an_election_writes_two_states_and_a_batch() {
             }
         }
     }
-    assert!(ordinary * 4 > SEEDS * 3, "{ordinary} of {SEEDS} followers write two states");
+    assert!(ordinary * 4 > seeds * 3, "{ordinary} of {seeds} followers write two states");
+}
+
+#[test]
+fn an_election_writes_two_states_and_a_batch() {
+    count_election_writes(8);
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn an_election_writes_two_states_and_a_batch_in_full() {
+    count_election_writes(100);
 }
 
 #[test]

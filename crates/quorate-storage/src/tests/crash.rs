@@ -3,6 +3,8 @@
 //! After each one: what was reported durable is there, the log is one that the history had, and
 //! the election state is none that is older than what was reported.
 
+use std::ops::Range;
+
 use super::*;
 use crate::mem_fs::{Operation, OperationKind};
 use crate::random::Random;
@@ -227,10 +229,10 @@ fn cut_everywhere(history: &History, play_seed: u64, crash_seeds: u64) -> (usize
     (operations, fs.record().iter().filter(makes_room).count())
 }
 
-#[test]
-fn power_cuts_before_every_operation() {
+/// Runs [`cut_everywhere`] on the history of each seed, and adds up its results.
+fn cut_histories(seeds: Range<u64>) -> (usize, usize) {
     let (mut operations, mut rooms) = (0, 0);
-    for seed in 0..4 {
+    for seed in seeds {
         let history = History::new(seed, 60);
         let has = |kind: fn(&StoreWrite) -> bool| history.writes.iter().any(kind);
         assert!(has(|write| matches!(write, StoreWrite::Append(_))));
@@ -239,17 +241,30 @@ fn power_cuts_before_every_operation() {
         operations += all;
         rooms += make_room;
     }
+    (operations, rooms)
+}
+
+#[test]
+fn power_cuts_before_every_operation() {
+    let (operations, rooms) = cut_histories(1..2);
+    assert!(operations > 100 && rooms > 0, "{operations} operations, {rooms} preallocations");
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn power_cuts_before_every_operation_in_full() {
+    let (operations, rooms) = cut_histories(0..4);
     assert!(operations > 500, "{operations} are too few to mean much");
     assert!(rooms > 10, "{rooms} of them make room");
 }
 
-#[test]
-fn a_power_cut_during_recovery() {
+/// Cuts the power before every `step`th operation, and again before each operation of the recovery.
+fn cut_twice(step: usize) {
     let history = History::new(7, 30);
     let fs = formatted();
     history.play(&fs, 7).1.unwrap();
     let operations = fs.operations();
-    for first in (0..operations).step_by(3) {
+    for first in (0..operations).step_by(step) {
         let fs = formatted();
         fs.fail_at(first, Fault::Forever(ErrorKind::Other));
         let (durable, _) = history.play(&fs, 7);
@@ -263,6 +278,17 @@ fn a_power_cut_during_recovery() {
             }
         }
     }
+}
+
+#[test]
+fn a_power_cut_during_recovery() {
+    cut_twice(21);
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn a_power_cut_during_recovery_in_full() {
+    cut_twice(3);
 }
 
 /// A process that is killed leaves its writes in the page cache, where the next one finds and trusts

@@ -3,8 +3,7 @@
 use super::*;
 
 // KAFKA-14104
-#[test]
-fn every_flipped_bit_of_a_log_is_found() {
+fn flip_bits(step: usize) {
     let fs = small_log();
     let good = batches(&fs, Path::new(DIR));
     let names = segments(&fs);
@@ -12,7 +11,7 @@ fn every_flipped_bit_of_a_log_is_found() {
     for name in &names {
         let path = log_file(name);
         let content = fs.content(&path).unwrap();
-        for at in 0..content.len() {
+        for at in (0..content.len()).step_by(step) {
             for mask in [1 << (at % 8), 0x80, 0xff] {
                 let fs = edited(&fs, &path, |content| content[at] ^= mask);
                 let what = format!("byte {at} of {name} with {mask:#04x}");
@@ -28,6 +27,17 @@ fn every_flipped_bit_of_a_log_is_found() {
             }
         }
     }
+}
+
+#[test]
+fn every_flipped_bit_of_a_log_is_found() {
+    flip_bits(7);
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn every_flipped_bit_of_a_log_is_found_in_full() {
+    flip_bits(1);
 }
 
 /// A log with the leader's record of epoch 1 alone, whose epoch has become this one on disk.

@@ -76,6 +76,7 @@ fn a_batch_that_rots_is_not_served() {
 
 // The CRC of a batch covers neither its offset nor its epoch.
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_batch_with_a_wrong_offset_or_epoch_is_not_served() {
     let fs = formatted();
     let mut store = open_with(&fs, RollLimits { segment_bytes: 64 << 10, ..Default::default() });

@@ -92,8 +92,7 @@ fn is_new(fs: &MemFs, before: &MemFs) -> bool {
     is_new
 }
 
-#[test]
-fn an_interrupted_install_can_be_repeated_and_keeps_the_old_log() {
+fn repeat_interrupted_install(step: usize) {
     let work = |fs: &MemFs| install_as(fs, TAG, 7);
     for (before, is_blank) in [(survivor(), false), (MemFs::new([DIR]), true)] {
         let mut original = files(&before, &log_dir());
@@ -101,7 +100,7 @@ fn an_interrupted_install_can_be_repeated_and_keeps_the_old_log() {
         let once = interrupted(&before, work, 6);
         assert!(once.len() > 100);
         let twice = once.iter().step_by(29).flat_map(|fs| interrupted(fs, work, 1));
-        for fs in twice.collect::<Vec<_>>().into_iter().chain(once) {
+        for fs in twice.collect::<Vec<_>>().into_iter().chain(once).step_by(step) {
             is_new(&fs, &before);
             work(&fs).unwrap();
             let fs = fs.crash(fs.operations() as u64);
@@ -109,6 +108,17 @@ fn an_interrupted_install_can_be_repeated_and_keeps_the_old_log() {
             assert!(is_blank || old_log(&fs) == original);
         }
     }
+}
+
+#[test]
+fn an_interrupted_install_can_be_repeated_and_keeps_the_old_log() {
+    repeat_interrupted_install(7);
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn an_interrupted_install_can_be_repeated_and_keeps_the_old_log_in_full() {
+    repeat_interrupted_install(1);
 }
 
 #[test]

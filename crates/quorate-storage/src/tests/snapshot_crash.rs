@@ -220,14 +220,18 @@ fn more(from: OffsetAndEpoch, epoch: i32) -> Vec<EncodedBatch> {
     vec![opening(at, epoch), data(at + 1, epoch, 2, 60), data(at + 3, epoch, 1, 200)]
 }
 
+/// A log that has diverged and continues beyond the snapshot. A segment begins at the snapshot's end.
+fn diverged_log() -> (Vec<EncodedBatch>, OffsetAndEpoch) {
+    (in_tens(&[(1, 0), (2, 30)], 80), id(40, 3))
+}
+
 /// The logs that a snapshot may replace.
 fn logs_to_replace() -> Vec<(Vec<EncodedBatch>, OffsetAndEpoch)> {
     vec![
         // Behind.
         (in_tens(&[(1, 0), (2, 30)], 60), id(90, 3)),
         (in_tens(&[(1, 0), (2, 30)], 60), id(61, 2)),
-        // It has diverged, and goes on beyond; a segment begins where the new one will.
-        (in_tens(&[(1, 0), (2, 30)], 80), id(40, 3)),
+        diverged_log(),
         // It ends with an epoch of its own that nobody else has.
         (in_tens(&[(1, 0), (6, 30)], 34), id(90, 3)),
         // Room ahead, and nothing at all.
@@ -242,6 +246,13 @@ fn logs_to_replace() -> Vec<(Vec<EncodedBatch>, OffsetAndEpoch)> {
 
 #[test]
 fn an_install_is_done_or_not_begun() {
+    let (log, snapshot) = diverged_log();
+    cut_everywhere(&Scene { log: &log, snapshot, installs: true, more: more(snapshot, 8) });
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn an_install_is_done_or_not_begun_in_full() {
     let mut operations = Vec::new();
     for (log, snapshot) in logs_to_replace() {
         let scene = Scene { log: &log, snapshot, installs: true, more: more(snapshot, 8) };
@@ -252,10 +263,9 @@ fn an_install_is_done_or_not_begun() {
     assert!(count(OperationKind::SyncDir) > 40 && count(OperationKind::Remove) > 60);
 }
 
-#[test]
-fn cleaning_leaves_no_hole() {
+fn cut_cleaning(starts: &[OffsetAndEpoch]) {
     let log = in_tens(&[(1, 0), (2, 30), (3, 45)], 80);
-    for to in [id(30, 1), id(40, 2), id(45, 2), id(80, 3), id(1, 1)] {
+    for &to in starts {
         let more = vec![data(80, 3, 2, 60), data(82, 3, 1, 200)];
         let scene = Scene { log: &log, snapshot: to, installs: false, more };
         let operations = cut_everywhere(&scene);
@@ -264,10 +274,20 @@ fn cleaning_leaves_no_hole() {
     }
 }
 
-/// A start that does an install again is cut short itself, at every operation.
 #[test]
-fn a_power_cut_while_an_install_is_done_again() {
-    for (log, snapshot) in logs_to_replace() {
+fn cleaning_leaves_no_hole() {
+    cut_cleaning(&[id(45, 2)]);
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn cleaning_leaves_no_hole_in_full() {
+    cut_cleaning(&[id(30, 1), id(40, 2), id(45, 2), id(80, 3), id(1, 1)]);
+}
+
+/// A start that does an install again is cut short itself, at every operation.
+fn cut_repeated_install(logs: Vec<(Vec<EncodedBatch>, OffsetAndEpoch)>) {
+    for (log, snapshot) in logs {
         let scene = Scene { log: &log, snapshot, installs: true, more: Vec::new() };
         let set_up = || {
             let (fs, store) = scene.set_up();
@@ -289,6 +309,17 @@ fn a_power_cut_while_an_install_is_done_again() {
             }
         }
     }
+}
+
+#[test]
+fn a_power_cut_while_an_install_is_done_again() {
+    cut_repeated_install(vec![diverged_log()]);
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn a_power_cut_while_an_install_is_done_again_in_full() {
+    cut_repeated_install(logs_to_replace());
 }
 
 /// As if the order of operations were another: the checks above do see it.

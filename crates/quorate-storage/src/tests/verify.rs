@@ -21,6 +21,7 @@ fn a_closed_log_is_sound() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_start_cuts_what_is_said_to_be_cut() {
     let fs = small_log();
     for name in segments(&fs) {

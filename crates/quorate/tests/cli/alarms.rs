@@ -116,6 +116,7 @@ fn a_restart_and_a_move_raise_no_alarm() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_copy_of_a_live_voter_does_not_take_its_endpoint() {
     let mut quorum = Quorum::start();
     let (leader, id) = (quorum.leader, quorum.followers[0]);
@@ -134,6 +135,7 @@ fn a_copy_of_a_live_voter_does_not_take_its_endpoint() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_returning_voter_follows_a_large_epoch_and_rejections_are_rate_limited() {
     let mut quorum = Quorum::start();
     let absent = quorum.followers[0];
@@ -154,6 +156,7 @@ fn a_returning_voter_follows_a_large_epoch_and_rejections_are_rate_limited() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn stuck_voters_are_named_and_do_not_count() {
     let mut quorum = Quorum::start();
     let leader = quorum.address(quorum.leader);
@@ -213,6 +216,7 @@ fn a_reformatted_voter_warns_when_it_votes() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn exchanged_addresses_are_listed_and_the_advice_works() {
     let mut quorum = Quorum::start();
     quorum.cluster.kill_all();

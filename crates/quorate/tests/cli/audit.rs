@@ -126,6 +126,7 @@ fn names_stay_text() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_blocked_log_drops_and_counts_decisions_but_keeps_changes_and_commits() {
     const TOPICS: usize = 10_000;
     let port = free_port().unwrap();
@@ -163,6 +164,7 @@ fn a_blocked_log_drops_and_counts_decisions_but_keeps_changes_and_commits() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_request_for_ten_thousand_topics_commits_and_keeps_its_lines_while_the_log_is_blocked() {
     let dir = tempfile::tempdir().unwrap();
     let (mut cluster, _brokers) = crate::broker::one_voter(&dir, "");

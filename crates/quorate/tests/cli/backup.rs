@@ -136,6 +136,7 @@ fn stalling_proxy(target: String) -> (String, mpsc::Receiver<()>) {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_backup_survives_a_new_leader_and_a_new_snapshot_halfway() {
     let mut home = Home::formatted("");
     let endpoint = home.endpoint();

@@ -214,6 +214,7 @@ fn fetch_as(cluster: &ProcessCluster, id: i32) -> Task {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn can_stop_distrusts_a_silent_broker_even_when_its_id_fetches_again() {
     let dir = tempfile::tempdir().unwrap();
     let (cluster, _brokers) = one_voter(&dir, "");
@@ -280,6 +281,7 @@ fn can_stop_does_not_wait_for_the_new_replica_of_a_reassignment() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn partitions_below_their_minimum_are_a_finding_and_a_metric() {
     let (dir, port) = (tempfile::tempdir().unwrap(), quorate_testkit::free_port().unwrap());
     let properties = format!(

@@ -97,6 +97,7 @@ fn a_replaced_volume_joins_a_dynamic_quorum_as_an_observer() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_replaced_volume_starts_under_repair_in_a_static_quorum() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = three_controllers(&dir).static_voters(true).unformatted().unwrap();

@@ -104,6 +104,7 @@ fn bad_settings_of_the_strimzi_reporter_are_refused() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn the_logins_of_outbound_connections_are_counted() {
     let (dir, ports) = (tempfile::tempdir().unwrap(), [(); 3].map(|()| free_port().unwrap()));
     let specs = ports.iter().zip(["right", "right", "wrong"]).map(|(port, password)| {

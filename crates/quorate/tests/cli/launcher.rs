@@ -112,6 +112,7 @@ fn wait_until_all_vote(cluster: &mut ProcessCluster) {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn empty_voters_wait_for_each_other_and_never_outvote_a_voter_with_records() {
     for is_static in [true, false] {
         let dir = tempfile::tempdir().unwrap();
@@ -148,6 +149,7 @@ fn empty_voters_wait_for_each_other_and_never_outvote_a_voter_with_records() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_sole_voter_starts_but_joins_its_grown_quorum_after_it_lost_its_volume() {
     let dir = tempfile::tempdir().unwrap();
     let builder = launched(&dir, 3).properties("controller.quorum.auto.join.enable=true");

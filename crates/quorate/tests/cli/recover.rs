@@ -74,6 +74,7 @@ fn retired(cluster: &ProcessCluster, id: i32) -> Vec<i32> {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn one_survivor_restores_the_quorum_and_a_retired_voter_is_rejected() {
     for is_static in [false, true] {
         let dir = tempfile::tempdir().unwrap();
@@ -226,6 +227,7 @@ fn a_backup_is_restored_unless_it_is_damaged_and_a_second_recovery_follows() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_voter_with_another_plan_is_named_and_the_leader_is_not_blamed() {
     for is_static in [false, true] {
         let dir = tempfile::tempdir().unwrap();
@@ -305,6 +307,7 @@ fn an_unfinished_installation_is_repeated_and_a_lost_identity_is_restored() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn empty_voters_prove_nothing_and_the_diagnosis_names_the_recovery() {
     for is_static in [false, true] {
         let dir = tempfile::tempdir().unwrap();

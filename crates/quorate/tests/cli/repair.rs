@@ -141,6 +141,7 @@ fn a_sole_voter_leads_again_only_after_the_loss_is_accepted() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn accepting_a_loss_requires_naming_exactly_the_unreachable_voters() {
     let dir = tempfile::tempdir().unwrap();
     let (mut cluster, [a, b, c], end) = with_lagging_voter(&dir);
@@ -164,6 +165,7 @@ fn accepting_a_loss_requires_naming_exactly_the_unreachable_voters() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_voter_is_not_taken_for_a_sole_one_because_it_lost_the_voter_changes() {
     let dir = tempfile::tempdir().unwrap();
     let builder = three_controllers(&dir).initial_voters(1).properties(BUSY);
@@ -180,6 +182,7 @@ fn a_voter_is_not_taken_for_a_sole_one_because_it_lost_the_voter_changes() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_replaced_disk_in_a_static_quorum_is_repaired_before_it_votes() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = three_controllers(&dir).static_voters(true).properties(BUSY).start().unwrap();
@@ -200,6 +203,7 @@ fn a_replaced_disk_in_a_static_quorum_is_repaired_before_it_votes() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_vote_with_an_empty_log_is_reported_after_a_lost_log_but_not_in_a_new_quorum() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster =

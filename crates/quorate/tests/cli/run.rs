@@ -266,6 +266,7 @@ fn dev_has_a_leader_goes_on_in_its_directory_and_leaves_no_orphans() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn dev_runs_spares_and_its_directory_keeps_them() {
     let dir = tempfile::tempdir().expect("a directory");
     for flag in ["--spares=2", "--spares=0"] {

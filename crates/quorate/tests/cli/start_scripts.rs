@@ -23,6 +23,7 @@ fn start(cluster: &mut ProcessCluster, id: i32, after_kafka: bool) {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn voters_that_all_lost_quorum_state_elect_a_leader_and_keep_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = three_controllers(&dir).static_voters(true).properties(BUSY).start().unwrap();
@@ -44,6 +45,7 @@ fn voters_that_all_lost_quorum_state_elect_a_leader_and_keep_the_log() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn after_kafka_a_lost_voter_must_be_named_before_the_others_vote() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = three_controllers(&dir).properties(BUSY).start().unwrap();

@@ -58,6 +58,7 @@ fn wait_for_registrations(cluster: &ProcessCluster) {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn the_former_sole_voter_keeps_its_log_from_a_second_history() {
     // Without a restart, both logs begin with many records of epoch 1.
     for restarts in [0, 1] {
@@ -99,6 +100,7 @@ fn the_former_sole_voter_keeps_its_log_from_a_second_history() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn new_voters_do_not_elect_a_lagging_voter() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = running(&dir, 3, 5, BUSY);
@@ -142,6 +144,7 @@ fn new_voters_that_copied_the_log_are_followed() {
 
 /// The order of "Change a static voter list" in `docs/operating/voters.md`.
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_quorum_grows_under_the_launcher_if_the_new_voters_start_first() {
     let launch = |cluster: &mut ProcessCluster, id, voters| {
         start_as(NodeSpec::quorate().through_launcher(), cluster, id, voters);

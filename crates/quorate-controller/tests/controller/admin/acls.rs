@@ -132,6 +132,7 @@ fn the_index_finds_the_same_patterns_as_a_scan() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn oversized_requests_write_nothing() {
     let mut h = secured(&[]);
     let acls = |count| (0..count).map(|n| format!("2 t{n} 3 User:a * 3 3"));

@@ -150,6 +150,7 @@ fn denials_are_logged_within_limits() {
 
 /// A scan would take about a thousand times as long with the larger set.
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_decision_does_not_scan_the_acls() {
     let [few, many] = [100u128, 100_000].map(|count| {
         let mut h = secured(&[]);

@@ -223,6 +223,7 @@ fn a_small_request_cannot_take_much_memory() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_long_value_counts_against_the_limit_even_if_its_description_is_short() {
     let mut h = with_topic();
     assert_eq!(alter(&mut h, 2, "t", &[&format!("flush.ms={:032767}", 5)]), "0");

@@ -38,6 +38,7 @@ fn unregister(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_fencing_is_one_batch_up_to_the_size_of_kafkas() {
     for count in [1000, 1001, 9999] {
         let mut cluster = filled(Cluster::new(), count);
@@ -50,6 +51,7 @@ fn a_fencing_is_one_batch_up_to_the_size_of_kafkas() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn an_unfencing_shares_a_batch_with_its_elections() {
     for (count, batches) in [(9999, 1), (10_000, 10)] {
         let mut cluster = Cluster::new();

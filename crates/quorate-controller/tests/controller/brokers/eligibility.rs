@@ -281,6 +281,7 @@ fn config_and_feature_changes_clear_only_the_elrs_of_partitions_with_a_leader() 
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_new_minimum_clears_more_elrs_than_fit_into_its_batch() {
     let mut cluster = Cluster::new();
     let mut partitions = vec![partition(&[2, 1], &[2, 1]); 10_002];

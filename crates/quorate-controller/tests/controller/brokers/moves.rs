@@ -262,6 +262,7 @@ fn a_damaged_plan_is_refused_or_if_inherited_waits_for_its_cancellation() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_plan_spans_chunks_and_is_cut_at_its_limit() {
     let mut c = with_partitions(1);
     let grow = |layout: &mut Layout| {

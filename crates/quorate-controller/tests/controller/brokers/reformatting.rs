@@ -194,6 +194,7 @@ fn a_clean_restart_under_new_ids_does_not_bring_back_a_lost_copy() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn the_last_candidate_is_elected_once_every_replica_is_back_under_new_ids() {
     for (setup, order) in cases() {
         let mut cluster = cluster(setup);

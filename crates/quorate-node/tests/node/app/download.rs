@@ -54,6 +54,7 @@ fn address(port: u16) -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow; the gate runs it"]
 async fn a_node_whose_link_is_faster_than_the_writes_joins_with_one_download() {
     static REASONS: Mutex<Vec<String>> = Mutex::new(Vec::new());
     let root = tempfile::tempdir().unwrap();

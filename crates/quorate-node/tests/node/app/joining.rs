@@ -71,6 +71,7 @@ async fn a_wiped_disk_votes_only_with_its_records() {
 }
 
 #[tokio::test]
+#[ignore = "slow; the gate runs it"]
 async fn a_replaced_disk_that_returns_does_not_vote() {
     let mut fleet = Fleet::started().await;
     write(fleet.node(1), "a").await;
@@ -107,6 +108,7 @@ async fn peers_can_name_the_voters_differently() {
 }
 
 #[tokio::test]
+#[ignore = "slow; the gate runs it"]
 async fn a_wiped_majority_creates_no_second_cluster_and_joins_the_recovered_survivor() {
     let mut fleet = Fleet::started().await;
     // The survivor will tell a wiped node that it is the leader.
@@ -182,6 +184,7 @@ async fn nodes_that_start_in_order_and_an_observer_that_is_listed_later_vote_whe
 
 /// `cargo xtask voters disks --library` runs more rounds.
 #[tokio::test]
+#[ignore = "slow; the gate runs it"]
 async fn disks_are_replaced_under_load_as_fast_as_readiness_allows() {
     let rounds = std::env::var("QUORATE_DISK_ROUNDS").map_or(3, |it| it.parse().unwrap());
     let mut fleet = Fleet::started().await;

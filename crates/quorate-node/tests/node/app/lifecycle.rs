@@ -101,6 +101,7 @@ async fn a_new_voter_starts_from_a_snapshot_and_an_unsafe_removal_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "slow; the gate runs it"]
 async fn the_default_settings_keep_the_log_small() {
     let cluster = cluster(1).await;
     let (node, command) = (cluster.node(1), "x".repeat(4 << 20));

@@ -66,6 +66,7 @@ async fn metrics_answer_while_the_application_is_blocked() {
 }
 
 #[tokio::test]
+#[ignore = "slow; the gate runs it"]
 async fn a_new_leader_reports_a_voter_that_never_fetched_from_it() {
     // Only the closed connections may cause an election.
     let mut cluster =

@@ -64,6 +64,7 @@ async fn a_rehearsal_at_the_address_of_a_peer_does_not_stop_the_cluster() {
 }
 
 #[tokio::test]
+#[ignore = "slow; the gate runs it"]
 async fn several_restores_are_not_ready_and_a_later_recovery_retires_the_one_that_is_kept() {
     let (mut fleet, file) = backed_up().await;
     for id in 1..=3 {

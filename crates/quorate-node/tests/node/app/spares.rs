@@ -18,6 +18,7 @@ async fn start(fleet: &mut Fleet, id: i32) {
 }
 
 #[tokio::test]
+#[ignore = "slow; the gate runs it"]
 async fn the_leader_replaces_a_lost_disk_without_the_delay() {
     let mut fleet = Fleet::new();
     for id in [4, 1, 2, 3] {
@@ -57,6 +58,7 @@ async fn an_invalid_pool_is_refused_before_the_directory_is_created() {
 }
 
 #[tokio::test]
+#[ignore = "slow; the gate runs it"]
 async fn a_sole_voter_waits_for_the_whole_pool_and_then_grows_before_a_spare_is_ready() {
     let mut fleet = Fleet::new();
     let builder = |fleet: &Fleet, id| fleet.builder(id, &[1]).voter_pool(pool(fleet));

@@ -139,6 +139,7 @@ async fn a_blocked_leader_hands_over() {
 }
 
 #[tokio::test]
+#[ignore = "slow; the gate runs it"]
 async fn a_node_that_is_elected_while_it_is_behind_hands_over() {
     let mut cases = JoinSet::new();
     for fault in [Fault::SlowApply, Fault::Load] {
@@ -206,6 +207,7 @@ async fn stalled(fault: Fault) -> (Replicated<Count>, Gate, impl Fn() -> Builder
 }
 
 #[tokio::test]
+#[ignore = "slow; the gate runs it"]
 async fn a_shutdown_leaves_a_blocked_call_behind_and_keeps_the_directory_locked() {
     let mut cases = JoinSet::new();
     for fault in [Fault::Apply, Fault::Commit, Fault::Snapshot, Fault::Iterator, Fault::Load] {

@@ -83,6 +83,7 @@ async fn a_lease_after_an_idle_time_is_not_short_whatever_the_size_of_its_batch(
 }
 
 #[tokio::test]
+#[ignore = "slow; the gate runs it"]
 async fn the_clock_begins_with_a_deadline_and_outlasts_restarts_snapshots_and_restores() {
     let (fleet, stored) = (Fleet::new(), Stored::default());
     let (dir, file) = (fleet.dir(1), fleet.root.path().join("backup"));

@@ -74,6 +74,7 @@ async fn errors_tell_whether_the_command_can_still_be_applied() {
 }
 
 #[tokio::test]
+#[ignore = "slow; the gate runs it"]
 async fn writes_beyond_the_memory_limit_wait() {
     let cluster = cluster(2).await;
     let follower = cluster.node(cluster.leader().await.unwrap() % 2 + 1);

@@ -219,6 +219,7 @@ fn runtime() -> tokio::runtime::Runtime {
 /// Peers that ask without pause, as Java's do in a loop, and some that do not even wait for answers: the leader stays, the
 /// quorum commits, and whoever asks one question after another is served too.
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn peers_that_ask_without_end() {
     run(async {
         let (pair, _fake) = Pair::beside_silent_voter().await;

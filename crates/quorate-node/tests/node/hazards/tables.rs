@@ -23,6 +23,7 @@ fn is_found(name: &str) -> bool {
             None => root().join(format!("crates/quorate-node/tests/node/hazards/{file}.rs")),
         };
         let source = read(&path);
+        let source = source.replace("#[ignore = \"slow; the gate runs it\"]", "");
         let tests = source.split("#[test]").skip(1);
         let wanted = format!("fn {test}()");
         assert!(

@@ -408,7 +408,8 @@ fn leaders(new: &PartitionRecord) -> Vec<i32> {
     eligible.flatten().chain(&new.isr).copied().collect()
 }
 
-fn check(seeds: u64) {
+/// Checks this many histories, and returns how often each outcome occurred.
+fn check(seeds: u64) -> BTreeMap<&'static str, usize> {
     let mut seen = BTreeMap::<&str, usize>::new();
     for seed in 0..seeds {
         let mut disaster = Disaster::generate(seed);
@@ -438,7 +439,10 @@ fn check(seeds: u64) {
             *seen.entry(what).or_default() += count;
         }
     }
-    println!("\n{seeds} histories: {seen:?}");
+    seen
+}
+
+fn assert_every_outcome(mut seen: BTreeMap<&str, usize>) {
     // This outcome is too rare for a short run.
     seen.remove("is named by the plan");
     assert!(seen.values().filter(|it| **it > 0).count() == 11, "an outcome is missing: {seen:?}");
@@ -446,11 +450,20 @@ fn check(seeds: u64) {
 
 #[test]
 fn a_plan_keeps_every_acknowledged_message_or_names_the_loss() {
-    check(600);
+    check(100);
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn a_plan_keeps_every_acknowledged_message_or_names_the_loss_in_full() {
+    assert_every_outcome(check(600));
 }
 
 #[test]
 #[ignore = "takes minutes; run `cargo xtask histories`"]
 fn the_same_holds_for_many_more_histories() {
-    check(10_000);
+    let seeds = 10_000;
+    let seen = check(seeds);
+    println!("\n{seeds} histories: {seen:?}");
+    assert_every_outcome(seen);
 }

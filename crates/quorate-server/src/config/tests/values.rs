@@ -94,6 +94,7 @@ fn the_ipv4_wildcard_binds_both_families() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn large_input_gives_short_output() {
     let endless = Config::load("/dev/zero".as_ref()).unwrap_err();
     assert!(endless.to_string().contains("larger than the limit of 1 MiB"));

@@ -87,6 +87,7 @@ fn has_plan(site: &Site, id: u8) -> bool {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn paths_stay_text_in_both_styles_of_remote_shell() {
     for style in ["join", "keep"] {
         let site = fleet();
@@ -166,6 +167,7 @@ fn a_late_broker_needs_its_own_acceptance() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_node_that_has_changed_since_the_plan_stops_the_installation() {
     let site = fleet();
     success(&recover(&site, "keep", &format!("--output plan --accept {RISKS}")));
@@ -298,6 +300,7 @@ fn append(site: &Site, file: &str, text: &str) {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_broker_needs_only_its_id_and_directories_which_can_be_overrides() {
     let site = fleet();
     let broker = RegisterBrokerRecord { broker_id: 102, broker_epoch: 0, ..Default::default() };
@@ -319,6 +322,7 @@ fn a_broker_needs_only_its_id_and_directories_which_can_be_overrides() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_broker_that_has_lost_only_its_metadata_disk_is_told_to_format_it() {
     let site = fleet();
     append(&site, &config(102), "\nlog.dirs=new,102\n");

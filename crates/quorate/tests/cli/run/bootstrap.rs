@@ -230,6 +230,7 @@ fn wait_for_bootstrap(home: &Home) {
 
 /// Covers bootstrap files of old and future releases, whether or not the node needs them.
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_bootstrap_file_is_refused_where_it_is_needed_and_of_no_use() {
     let written = |home: &Home, content: &[u8]| {
         fs::write(home.data().join("bootstrap.checkpoint"), content).expect("written");
@@ -313,6 +314,7 @@ fn no_op() -> Bytes {
 
 /// Three voters, whose leader is killed the moment that it leads, again and again.
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn leaders_that_change_in_the_middle_leave_each_record_once() {
     let mut homes: Vec<Home> = (0..3).map(|_| Home::new("")).collect();
     let servers: Vec<String> = homes.iter().map(Home::endpoint).collect();

@@ -10,6 +10,7 @@ use super::{ADMIN_PASSWORD, PLAIN_MODULE, Secured, lines, login};
 use crate::support::{BINARY, Home, quorate, refusal, success, text, wait_until};
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_refused_command_names_the_cause_and_does_not_retry() {
     let node = Secured::start("", &[]);
     let plain = |password| login("PLAIN", "admin", password, "");
@@ -87,6 +88,7 @@ fn a_nodes_file_gives_the_addresses_and_the_credentials() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_voter_with_a_wrong_password_raises_an_alarm_and_joins_with_the_right_one() {
     let dir = tempfile::tempdir().unwrap();
     let stores = lines(&Authority::new("ca").unwrap().settings(dir.path(), "node").unwrap());

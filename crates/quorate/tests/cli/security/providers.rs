@@ -208,6 +208,7 @@ fn stores_from_a_directory_and_from_a_file_are_reloaded() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn each_failure_at_startup_is_one_error_without_secrets() {
     let (api, home) = (Api::start(), Home::new(PROVIDERS));
     let refuses = |command: &mut Command, expected: &str| {
@@ -269,6 +270,7 @@ fn the_start_outlasts_a_busy_api_server() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn the_start_fails_with_the_last_error_of_a_lasting_outage() {
     let closed = format!("https://127.0.0.1:{}/", closed_port());
     // In parallel, because each case takes the whole time limit.

@@ -164,6 +164,7 @@ fn impostor(node: &Secured, file: &str, pem: &str) -> Pairs {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn every_served_api_is_refused_without_a_login_or_a_permission() {
     let (started, node) = (Instant::now(), Secured::start("", &[]));
     let (admin, stranger) = (node.certificate("node"), node.certificate("stranger"));

@@ -121,6 +121,7 @@ fn a_connector_closes_its_connection_to_a_revoked_server() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn doctor_and_the_metrics_warn_for_as_long_as_a_list_has_a_problem() {
     let site = Site::new();
     let _node = site.start("", "");
@@ -197,6 +198,7 @@ fn at_the_limit<T: AsRef<[u8]>>(list: T) -> T {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn memory_is_bounded_with_a_file_at_the_limit() {
     let site = Site::new();
     let publish = |revoked: &[&Identity]| {
@@ -215,6 +217,7 @@ fn memory_is_bounded_with_a_file_at_the_limit() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn memory_is_bounded_with_a_point_at_the_limit_whose_next_list_closes_connections() {
     let (site, published) = (Site::new(), Arc::new(Mutex::new(String::new())));
     let served = published.clone();

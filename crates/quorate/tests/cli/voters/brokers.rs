@@ -89,6 +89,7 @@ fn register_controller(cluster: &ProcessCluster, controller_id: i32, port: u16) 
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_broker_is_refused_and_a_combined_node_is_added() {
     let dir = tempfile::tempdir().unwrap();
     let builder = ProcessCluster::builder(BINARY.as_ref(), dir.path());

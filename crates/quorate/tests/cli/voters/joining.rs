@@ -11,6 +11,7 @@ use crate::support::{quorate, text, wait_until};
 const JOINS: &str = "controller.quorum.auto.join.enable=true\n";
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn one_voter_becomes_three_by_itself_and_who_was_removed_stays_out() {
     let one = first_voter();
     let first = one.endpoint();

@@ -62,6 +62,7 @@ fn one_voter_becomes_three_and_then_one_again() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn what_would_stop_the_quorum_is_refused_unless_it_is_forced() {
     let one = first_voter();
     let first = one.endpoint();

@@ -15,6 +15,7 @@ fn static_quorum(dir: &TempDir) -> ProcessCluster {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn static_voters_are_recorded_while_they_run_and_stay_so() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = static_quorum(&dir);
@@ -57,6 +58,7 @@ fn static_voters_are_recorded_while_they_run_and_stay_so() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
 fn a_voter_that_has_just_died_is_not_recorded_however_patient_the_leader_is() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = static_quorum(&dir);
