@@ -17,6 +17,7 @@ mod dirs;
 mod doctor;
 mod drills;
 mod embed;
+pub mod faults;
 mod fencing;
 mod idle;
 mod images;

@@ -1,5 +1,8 @@
 //! Random choices for the checks that inject faults.
 
+use std::ops::Range;
+use std::time::Duration;
+
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng as _, SeedableRng as _};
 
@@ -17,6 +20,10 @@ impl Random {
 
     pub fn below(&mut self, bound: usize) -> usize {
         self.0.next_u32() as usize % bound
+    }
+
+    pub fn millis(&mut self, range: Range<usize>) -> Duration {
+        Duration::from_millis((range.start + self.below(range.len())) as u64)
     }
 
     pub fn one_in(&mut self, cases: usize) -> bool {

@@ -1,329 +1,278 @@
-//! Injects the faults of each round, and ends them.
+//! Chooses the victims of each round's faults, and begins and ends the faults.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::thread::{self, JoinHandle};
+use std::ops::Range;
+use std::path::PathBuf;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 use quorate_admin::{Admin, VoterChange, block_on};
-use quorate_testkit::{Description, Process, Signal, wait_for};
+use quorate_testkit::{Description, End, Process, wait_for};
 
 use super::schedule::Kind::{self, *};
-use super::schedule::{Counts, Schedule, State};
+use super::schedule::{Schedule, State};
 use super::site::{CONTROLLERS, HEAL_AFTER, NEW_BROKER, RECOVERY_TIMEOUT, REPLACE_AFTER, Site};
 use crate::case::name_of;
 use crate::damage::Damage;
-use crate::network::{self, Cut};
+use crate::faults::{self, Active, Cluster, Counts, Fault};
+use crate::network::Cut;
 use crate::random::Random;
 
-/// The step that ends a fault.
-enum Undo {
-    Nothing,
-    Restart(Vec<i32>),
-    Resume(Vec<i32>),
-    Heal,
-    AwaitShutdown(i32, Process),
-    AwaitVoterChange(JoinHandle<Result<()>>),
-    AwaitReplacement(i32),
-    AwaitHealing(i32),
+/// A number of victims.
+const ALL: usize = usize::MAX;
+
+/// A fault that has begun, or `None` if it had no suitable node.
+type Begun = Option<Active<Site>>;
+
+impl Cluster for Site {
+    type Id = i32;
+
+    const EXIT_TIMEOUT: Duration = RECOVERY_TIMEOUT;
+
+    fn ids(&self) -> Vec<i32> {
+        self.all_nodes().collect()
+    }
+
+    fn data_dir(&self, id: i32) -> Result<PathBuf> {
+        Ok(self.cluster.node(id)?.data())
+    }
+
+    fn process(&mut self, id: i32) -> Result<&mut Process> {
+        self.cluster.process(id)
+    }
+
+    fn take_process(&mut self, id: i32, _: End) -> Result<Process> {
+        self.cluster.node_mut(id)?.take_process()
+    }
+
+    fn restart_all(&mut self, ids: &[i32]) -> Result<()> {
+        ids.iter().try_for_each(|&id| self.restart(id))
+    }
+
+    fn kill(&mut self, ids: &[i32]) -> Result<()> {
+        Site::kill(self, ids)
+    }
+
+    fn damage(&mut self, id: i32, how: Damage, random: &mut Random) -> Result<Damage> {
+        Site::damage(self, id, how, random)
+    }
 }
 
 pub(super) struct Injector<'a> {
-    site: &'a mut Site,
-    random: Random,
+    faults: faults::Injector<'a, Site>,
     schedule: Schedule,
     counts: Counts,
     /// Knows all controllers, whichever are running.
     admin: Admin,
-    start: Instant,
     /// The nodes whose processes a fault of this round has taken.
     taken: BTreeSet<i32>,
-    /// Each kind of damage is used once before any is repeated.
-    unused_damage: Vec<Damage>,
 }
 
 impl<'a> Injector<'a> {
     pub(super) fn new(site: &'a mut Site, schedule: Schedule, seed: u64) -> Injector<'a> {
-        Injector {
-            admin: site.cluster.admin(),
-            site,
-            random: Random::new(seed),
-            schedule,
-            counts: Counts::default(),
-            start: Instant::now(),
-            taken: BTreeSet::new(),
-            unused_damage: Vec::new(),
-        }
+        let admin = site.cluster.admin();
+        let faults = faults::Injector::new("chaos", site, Random::new(seed));
+        Injector { faults, schedule, counts: Kind::counts(), admin, taken: BTreeSet::new() }
     }
 
     /// Runs rounds, and leaves the cluster healthy.
     pub(super) fn run(mut self) -> Result<Counts> {
         let (mut round, mut result) = (0, Ok(()));
-        while result.is_ok() && !self.schedule.is_finished(self.start.elapsed()) {
+        while result.is_ok() && !self.schedule.is_finished(self.faults.elapsed()) {
             round += 1;
             result = self.round(round).with_context(|| format!("round {round}"));
         }
-        self.say(&format!("faults: {}; repairs: {}", self.counts, self.site.repairs));
+        let repairs = self.faults.cluster.repairs;
+        self.faults.say(&format!("faults: {}; repairs: {repairs}", self.counts));
         result.map(|()| self.counts)
     }
 
     fn round(&mut self, round: u32) -> Result<()> {
-        let plan = self.site.keep_moving()?;
-        let mut quorum = self.site.cluster.wait_for_leader(0)?;
-        let java = self.site.java_controllers();
+        let plan = self.site().keep_moving()?;
+        let mut quorum = self.site().cluster.wait_for_leader(0)?;
+        let java = self.site().java_controllers();
         let state = State {
             voters: quorum.voters.len(),
             java_voters: java.iter().filter(|id| quorum.voters.contains(id)).count(),
             java_controllers: java.len(),
         };
         let Description { leader, epoch, voters, .. } = &quorum;
-        self.say(&format!(
+        self.faults.say(&format!(
             "round {round}: leader {leader}, epoch {epoch}, voters {voters:?}, Java {java:?}, {plan}"
         ));
         self.taken.clear();
         let mut active = Vec::new();
-        for kind in self.schedule.next_round(state, &mut self.random) {
+        for kind in self.schedule.next_round(state, &mut self.faults.random) {
             match self.begin(kind, &mut quorum).with_context(|| name_of(&kind))? {
-                Some((detail, undo)) => {
-                    self.say(&format!("  {}: {detail}", name_of(&kind)));
-                    active.push((kind, undo));
+                Some(fault) => {
+                    self.faults.say(&format!("  {}: {}", name_of(&kind), fault.detail));
+                    active.push((kind, fault));
                 }
                 None => self.schedule.put_back(kind),
             }
-            self.sleep(0, 3000);
+            thread::sleep(self.millis(0..3000));
         }
         // The longer faults outlast a broker's session and the lag limit of a replica.
-        self.sleep(1000, 16_000);
-        let mut active = self.random.shuffled(active);
+        thread::sleep(self.millis(1000..16_000));
+        let mut active = self.faults.random.shuffled(active);
         // These cannot finish while another fault stops the quorum, nor healing without a broker.
         active.sort_by_key(|(kind, _)| match kind {
             BrokerShutdown | AddVoter | RemoveVoter | DeadVoter => 1,
             DeadBroker => 2,
             _ => 0,
         });
-        for (kind, undo) in active {
-            match self.end(undo).with_context(|| format!("the end of {}", name_of(&kind)))? {
-                true => self.counts.add(kind),
+        for (kind, fault) in active {
+            let name = name_of(&kind);
+            match self.faults.end(fault).with_context(|| format!("the end of {name}"))? {
+                true => self.counts.add(&name),
                 false => self.schedule.put_back(kind),
             }
-            self.sleep(0, 2000);
+            thread::sleep(self.millis(0..2000));
         }
         let ended = Instant::now();
-        self.site.wait_until_recovered()?;
-        self.say(&format!(
+        self.site().wait_until_recovered()?;
+        self.faults.say(&format!(
             "  recovered in {:.1} s, {} messages acknowledged",
             ended.elapsed().as_secs_f64(),
-            self.site.clients.ledger.acknowledged.len()
+            self.faults.cluster.clients.ledger.acknowledged.len()
         ));
         Ok(())
     }
 
-    /// Begins a fault and describes it. Returns `None` if it has no suitable node.
-    fn begin(&mut self, kind: Kind, quorum: &mut Description) -> Result<Option<(String, Undo)>> {
-        let victims = self.choose(kind, quorum);
-        let Some(&victim) = victims.first() else { return Ok(None) };
-        let mut detail = format!("{victims:?}");
-        let undo = match kind {
-            JavaJoins | JavaLeaves => {
-                self.site.switch(&victims, kind == JavaJoins)?;
-                Undo::Nothing
+    /// Chooses the victims of a fault, and begins it. No process gets two faults in one round.
+    fn begin(&mut self, kind: Kind, quorum: &mut Description) -> Result<Begun> {
+        let free =
+            |ids: &[i32]| Vec::from_iter(ids.iter().copied().filter(|id| !self.taken.contains(id)));
+        let first = self.faults.random.one_in(2).then_some(quorum.leader);
+        let voters = self.faults.order(free(&quorum.voters), first);
+        let faults::Injector { cluster: site, random, .. } = &mut self.faults;
+        let brokers = random.shuffled(free(&site.brokers));
+        let broker = random.pick(&site.brokers);
+        let either = vec![random.pick(&[quorum.leader, broker])];
+        let (fault, candidates, count) = match kind {
+            DamagedDisk => (Fault::DamagedDisk, voters, 1),
+            DeletedQuorumState => (Fault::DeletedQuorumState, voters, random.pick(&[1, ALL])),
+            ControllerKill => (Fault::Kill, voters, random.pick(&[1, 1, 2, ALL])),
+            ControllerPause => (Fault::Pause, voters, random.pick(&[1, 1, 2])),
+            BrokerKill => (Fault::Kill, brokers, random.pick(&[1, 1, 1, 2])),
+            BrokerPause => (Fault::Pause, brokers, 1),
+            BrokerShutdown => (Fault::Shutdown, brokers, 1),
+            Blackout => (Fault::Kill, free(&site.ids()), ALL),
+            ControllerIsolation => (Fault::Partition(Cut::Packets), vec![quorum.leader], 1),
+            BrokerIsolation if random.one_in(2) => {
+                return faults::partition(&[broker], &CONTROLLERS, Cut::Packets).map(Some);
             }
-            JavaLeads | Transfer => {
-                // A busy machine can make another voter win, or the transfer time out.
-                let result =
-                    (victim != quorum.leader).then(|| block_on(self.admin.transfer(victim)));
-                *quorum = self.site.cluster.wait_for_leader(0)?;
-                if quorum.leader != victim {
-                    let error = result.and_then(Result::err);
-                    self.say(&format!("  the transfer to {victim} had no effect: {error:?}"));
-                    return Ok(None);
-                }
-                Undo::Nothing
-            }
-            DeadVoter => {
-                self.site.kill(&victims)?;
-                thread::sleep(REPLACE_AFTER - Duration::from_secs(1));
-                *quorum = self.site.cluster.wait_for_leader(0)?;
-                Undo::AwaitReplacement(victim)
-            }
-            DeadBroker => {
-                let brokers = block_on(self.admin.brokers())?.view.brokers;
-                if !brokers.iter().any(|it| it.broker_id == victim && it.leaderships > 0) {
-                    return Ok(None);
-                }
-                self.site.kill(&victims)?;
-                thread::sleep(HEAL_AFTER);
-                self.site.wait_for_healing()?;
-                *quorum = self.site.cluster.wait_for_leader(0)?;
-                Undo::AwaitHealing(victim)
-            }
-            AddVoter | RemoveVoter => {
-                if kind == RemoveVoter && quorum.voters.len() == 3 {
-                    let spare = self.choose(AddVoter, quorum).pop().context("no spare")?;
-                    change_voter(&self.admin, spare, true)?;
-                }
-                let (admin, delay) = (self.admin.clone(), self.millis(0, 4000));
-                Undo::AwaitVoterChange(thread::spawn(move || {
-                    thread::sleep(delay);
-                    change_voter(&admin, victim, kind == AddVoter)
-                }))
-            }
-            DamagedDisk => {
-                self.site.kill(&victims)?;
-                if self.unused_damage.is_empty() {
-                    self.unused_damage = self.random.shuffled(Damage::ALL);
-                }
-                let damage = self.unused_damage.pop().context("no kind of damage")?;
-                detail += &format!(" {:?}", self.site.damage(victim, damage, &mut self.random)?);
-                Undo::Restart(victims)
-            }
-            DeletedQuorumState => {
-                self.site.kill(&victims)?;
-                for &id in &victims {
-                    let file = self.site.cluster.node(id)?.log_dir().join("quorum-state");
-                    fs::remove_file(&file).with_context(|| file.display().to_string())?;
-                }
-                Undo::Restart(victims)
-            }
-            ControllerKill | BrokerKill | Blackout => {
-                self.site.kill(&victims)?;
-                Undo::Restart(victims)
-            }
-            ControllerPause | BrokerPause => {
-                self.signal(&victims, Signal::STOP)?;
-                Undo::Resume(victims)
-            }
-            BrokerShutdown => {
-                self.signal(&victims, Signal::TERM)?;
-                Undo::AwaitShutdown(victim, self.site.cluster.node_mut(victim)?.take_process()?)
-            }
-            ControllerIsolation | BrokerIsolation | Split | OneWayPartition | Refusal => {
-                detail = self.partition(kind, &victims)?;
-                Undo::Heal
-            }
+            BrokerIsolation => (Fault::Partition(Cut::Packets), vec![broker], 1),
+            Split => (Fault::Partition(Cut::Packets), random.shuffled(site.ids()), 4),
+            OneWayPartition => (Fault::OneWayPartition(Cut::Connections), either, 1),
+            Refusal => (Fault::Partition(Cut::Refused), either, 1),
+            JavaJoins | JavaLeaves => return self.switch(kind == JavaJoins, voters).map(Some),
+            JavaLeads | Transfer => return self.transfer(kind == JavaLeads, &voters, quorum),
+            AddVoter | RemoveVoter => return self.change_voters(kind == AddVoter, &voters, quorum),
+            DeadVoter => return self.kill_until_replaced(&voters, quorum),
+            DeadBroker => return self.kill_until_healed(quorum),
         };
-        Ok(Some((detail, undo)))
+        self.begin_on(fault, &candidates[..count.min(candidates.len())])
     }
 
-    /// Returns the nodes that a fault is aimed at. No process gets two faults in one round.
-    fn choose(&mut self, kind: Kind, quorum: &Description) -> Vec<i32> {
-        let java = self.site.java_controllers();
-        let is_free = |id: &i32| !self.taken.contains(id);
-        let brokers = self.random.shuffled(self.site.brokers.iter().copied().filter(is_free));
-        let mut voters = self.random.shuffled(quorum.voters.iter().copied().filter(is_free));
-        if self.random.one_in(2) {
-            voters.sort_by_key(|id| *id != quorum.leader);
+    fn begin_on(&mut self, fault: Fault, victims: &[i32]) -> Result<Begun> {
+        if !matches!(fault, Fault::Partition(_) | Fault::OneWayPartition(_)) {
+            self.taken.extend(victims);
         }
-        let (candidates, count) = match kind {
-            JavaJoins => (voters, self.random.pick(&[1, 2])),
-            JavaLeaves => (java, usize::MAX),
-            JavaLeads if java.contains(&quorum.leader) => return vec![quorum.leader],
-            // A Java leader cannot hand over.
-            Transfer if java.contains(&quorum.leader) => return Vec::new(),
-            JavaLeads | Transfer => {
-                voters
-                    .retain(|id| *id != quorum.leader && java.contains(id) == (kind == JavaLeads));
-                return voters.into_iter().take(1).collect();
-            }
-            AddVoter => {
-                let observers = CONTROLLERS.into_iter().filter(|id| !quorum.voters.contains(id));
-                return self.random.shuffled(observers).into_iter().take(1).collect();
-            }
-            RemoveVoter => return voters.into_iter().take(1).collect(),
-            DamagedDisk | DeadVoter => (voters, 1),
-            DeadBroker => (vec![NEW_BROKER], 1),
-            DeletedQuorumState => (voters, self.random.pick(&[1, usize::MAX])),
-            ControllerKill => (voters, self.random.pick(&[1, 1, 2, usize::MAX])),
-            ControllerPause => (voters, self.random.pick(&[1, 1, 2])),
-            BrokerKill => (brokers, self.random.pick(&[1, 1, 1, 2])),
-            BrokerPause | BrokerShutdown => (brokers, 1),
-            Blackout => (self.site.all_nodes().filter(is_free).collect(), usize::MAX),
-            ControllerIsolation => return vec![quorum.leader],
-            BrokerIsolation => return vec![self.random.pick(&self.site.brokers)],
-            Split => return self.random.shuffled(self.site.all_nodes())[..4].to_vec(),
-            OneWayPartition | Refusal => {
-                let broker = self.random.pick(&self.site.brokers);
-                return vec![self.random.pick(&[quorum.leader, broker])];
-            }
-        };
-        let victims: Vec<i32> = candidates.into_iter().take(count).collect();
+        (!victims.is_empty()).then(|| self.faults.begin(fault, victims)).transpose()
+    }
+
+    fn switch(&mut self, to_java: bool, mut victims: Vec<i32>) -> Result<Active<Site>> {
+        match to_java {
+            true => victims.truncate(self.faults.random.pick(&[1, 2])),
+            false => victims = self.site().java_controllers(),
+        }
         self.taken.extend(&victims);
-        victims
+        self.site().switch(&victims, to_java)?;
+        Ok(Active::new(&victims, |_| Ok(())))
     }
 
-    /// Separates some nodes from others. Clients still reach all of them.
-    fn partition(&mut self, kind: Kind, side: &[i32]) -> Result<String> {
-        let mut others: Vec<i32> = self.site.all_nodes().filter(|id| !side.contains(id)).collect();
-        if kind == BrokerIsolation && self.random.one_in(2) {
-            others = CONTROLLERS.into();
-        }
-        let mut sides = [side, &others];
-        if kind == OneWayPartition && self.random.one_in(2) {
-            sides.reverse();
-        }
-        let [senders, receivers] = sides;
-        let mut links = Vec::new();
-        for (&from, &to) in senders.iter().flat_map(|a| receivers.iter().map(move |b| (a, b))) {
-            let (from, to) = (u8::try_from(from)?, u8::try_from(to)?);
-            links.push((from, to));
-            links.extend((kind != OneWayPartition).then_some((to, from)));
-        }
-        let how = match kind {
-            OneWayPartition => Cut::Connections,
-            Refusal => Cut::Refused,
-            _ => Cut::Packets,
+    fn transfer(
+        &mut self,
+        to_java: bool,
+        voters: &[i32],
+        quorum: &mut Description,
+    ) -> Result<Begun> {
+        let (java, leader) = (self.site().java_controllers(), quorum.leader);
+        let target = match java.contains(&leader) {
+            // A Java leader cannot hand over.
+            true => to_java.then_some(leader),
+            false => {
+                voters.iter().copied().find(|id| *id != leader && java.contains(id) == to_java)
+            }
         };
-        network::cut(&links, how)?;
-        Ok(format!("{senders:?} from {receivers:?}"))
-    }
-
-    /// Ends a fault. Returns whether it took effect.
-    fn end(&mut self, undo: Undo) -> Result<bool> {
-        match undo {
-            Undo::Nothing => {}
-            Undo::Restart(ids) => ids.into_iter().try_for_each(|id| self.site.restart(id))?,
-            Undo::Resume(ids) => self.signal(&ids, Signal::CONT)?,
-            Undo::Heal => return Ok(network::heal()? > 0),
-            Undo::AwaitShutdown(id, mut process) => {
-                process.wait(RECOVERY_TIMEOUT)?;
-                self.site.restart(id)?;
-            }
-            Undo::AwaitReplacement(id) => {
-                wait_for(&format!("the replacement of voter {id}"), RECOVERY_TIMEOUT, || {
-                    thread::sleep(Duration::from_millis(200));
-                    let now = self.site.cluster.describe()?;
-                    Ok(now.filter(|it| it.voters.len() >= 3 && !it.voters.contains(&id)))
-                })?;
-                self.site.restart(id)?;
-            }
-            Undo::AwaitHealing(id) => {
-                self.site.wait_until_healed()?;
-                self.site.restart(id)?;
-            }
-            Undo::AwaitVoterChange(thread) => {
-                thread.join().map_err(|_| anyhow!("the admin client panicked"))??;
-            }
+        let Some(target) = target else { return Ok(None) };
+        // A busy machine can make another voter win, or the transfer time out.
+        let result = (target != leader).then(|| block_on(self.admin.transfer(target)));
+        *quorum = self.site().cluster.wait_for_leader(0)?;
+        if quorum.leader != target {
+            let error = result.and_then(Result::err);
+            self.faults.say(&format!("  the transfer to {target} had no effect: {error:?}"));
+            return Ok(None);
         }
-        Ok(true)
+        Ok(Some(Active::new(&[target], |_| Ok(()))))
     }
 
-    fn signal(&mut self, ids: &[i32], signal: Signal) -> Result<()> {
-        ids.iter().try_for_each(|&id| self.site.cluster.process(id)?.signal(signal))
+    fn change_voters(&mut self, adds: bool, voters: &[i32], quorum: &Description) -> Result<Begun> {
+        let observers = CONTROLLERS.into_iter().filter(|id| !quorum.voters.contains(id));
+        let spare = self.faults.random.shuffled(observers).pop();
+        let Some(id) = (if adds { spare } else { voters.first().copied() }) else {
+            return Ok(None);
+        };
+        if !adds && quorum.voters.len() == 3 {
+            change_voter(&self.admin, spare.context("no spare")?, true)?;
+        }
+        let (admin, delay) = (self.admin.clone(), self.millis(0..4000));
+        let change = thread::spawn(move || {
+            thread::sleep(delay);
+            change_voter(&admin, id, adds)
+        });
+        let join =
+            |_: &mut Site| change.join().map_err(|_| anyhow!("the admin client panicked"))?;
+        Ok(Some(Active::new(&[id], join)))
+    }
+
+    fn kill_until_replaced(&mut self, voters: &[i32], quorum: &mut Description) -> Result<Begun> {
+        let Some(&id) = voters.first() else { return Ok(None) };
+        let kill = self.begin_on(Fault::Kill, &[id])?;
+        thread::sleep(REPLACE_AFTER - Duration::from_secs(1));
+        *quorum = self.site().cluster.wait_for_leader(0)?;
+        let await_replacement = move |site: &mut Site| {
+            wait_for(&format!("the replacement of voter {id}"), RECOVERY_TIMEOUT, || {
+                thread::sleep(Duration::from_millis(200));
+                let now = site.cluster.describe()?;
+                Ok(now.filter(|it| it.voters.len() >= 3 && !it.voters.contains(&id)).map(drop))
+            })
+        };
+        Ok(kill.map(|kill| kill.ending_after(await_replacement)))
+    }
+
+    fn kill_until_healed(&mut self, quorum: &mut Description) -> Result<Begun> {
+        let brokers = block_on(self.admin.brokers())?.view.brokers;
+        if !brokers.iter().any(|it| it.broker_id == NEW_BROKER && it.leaderships > 0) {
+            return Ok(None);
+        }
+        let kill = self.begin_on(Fault::Kill, &[NEW_BROKER])?;
+        thread::sleep(HEAL_AFTER);
+        self.site().wait_for_healing()?;
+        *quorum = self.site().cluster.wait_for_leader(0)?;
+        Ok(kill.map(|kill| kill.ending_after(Site::wait_until_healed)))
+    }
+
+    fn site(&mut self) -> &mut Site {
+        self.faults.cluster
     }
 
     /// Returns a random delay. A quick run uses only the lowest quarter of the range.
-    fn millis(&mut self, least: usize, most: usize) -> Duration {
-        let spread = (most - least) / if self.schedule.is_quick() { 4 } else { 1 };
-        Duration::from_millis((least + self.random.below(spread)) as u64)
-    }
-
-    fn sleep(&mut self, least_ms: usize, most_ms: usize) {
-        thread::sleep(self.millis(least_ms, most_ms));
-    }
-
-    fn say(&self, text: &str) {
-        println!("chaos: {:6.1} s: {text}", self.start.elapsed().as_secs_f64());
+    fn millis(&mut self, range: Range<usize>) -> Duration {
+        let spread = range.len() / if self.schedule.is_quick() { 4 } else { 1 };
+        self.faults.random.millis(range.start..range.start + spread)
     }
 }
 

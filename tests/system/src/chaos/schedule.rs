@@ -1,12 +1,11 @@
 //! The kinds of fault, their order, and the combinations that the cluster promises to survive.
 
-use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Duration;
 
 use clap::ValueEnum;
 
 use crate::case::name_of;
+use crate::faults::Counts;
 use crate::random::Random;
 
 /// A kind of fault. Those up to `Transfer` need a healthy quorum, so they begin a round.
@@ -71,6 +70,11 @@ pub(super) struct State {
 }
 
 impl Kind {
+    /// Returns a count of zero for each kind.
+    pub(super) fn counts() -> Counts {
+        Counts::zero(Kind::value_variants().iter().map(name_of))
+    }
+
     /// Whether the fault needs a healthy quorum to begin.
     pub(super) fn comes_first(self) -> bool {
         self <= Transfer
@@ -159,33 +163,6 @@ impl Schedule {
     }
 }
 
-/// The faults that took effect.
-#[derive(Default)]
-pub(super) struct Counts(BTreeMap<Kind, u32>);
-
-impl Counts {
-    pub(super) fn add(&mut self, kind: Kind) {
-        *self.0.entry(kind).or_default() += 1;
-    }
-
-    pub(super) fn total(&self) -> u32 {
-        self.0.values().sum()
-    }
-
-    /// Returns the names of the kinds that never took effect.
-    pub(super) fn missing(&self) -> Vec<String> {
-        let kinds = Kind::value_variants().iter();
-        kinds.filter(|kind| !self.0.contains_key(kind)).map(name_of).collect()
-    }
-}
-
-impl fmt::Display for Counts {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let entry = |kind| format!("{} {}", name_of(kind), self.0.get(kind).unwrap_or(&0));
-        f.write_str(&Kind::value_variants().iter().map(entry).collect::<Vec<_>>().join(", "))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -206,7 +183,7 @@ mod tests {
     #[test]
     fn thirty_rounds_have_every_kind_and_lose_no_data_beside_java() {
         for seed in 0..500 {
-            let (mut schedule, mut counts) = (Schedule::timed(Duration::MAX), Counts::default());
+            let (mut schedule, mut counts) = (Schedule::timed(Duration::MAX), Kind::counts());
             let mut random = Random::new(seed);
             let mut state = State { voters: 3, java_voters: 0, java_controllers: 0 };
             for _ in 0..30 {
@@ -216,7 +193,7 @@ mod tests {
                 assert!(!round.is_empty());
                 let had_java = state.java_controllers > 0 || round.contains(&JavaJoins);
                 for kind in round {
-                    counts.add(kind);
+                    counts.add(&name_of(&kind));
                     match kind {
                         JavaJoins => (state.java_voters, state.java_controllers) = (1, 1),
                         JavaLeaves => (state.java_voters, state.java_controllers) = (0, 0),
