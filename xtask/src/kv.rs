@@ -58,6 +58,11 @@ impl Layout {
     /// Gives a stopped node an empty directory, with which it joins as an observer.
     pub(crate) fn replace_disk(&self, id: u8) -> Result<()> {
         fs::remove_dir_all(self.dir.join(format!("node{id}")))?;
+        self.format_empty_disk(id)
+    }
+
+    /// Formats a node that has lost its directory, so that it joins as an observer.
+    pub(crate) fn format_empty_disk(&self, id: u8) -> Result<()> {
         self.format_node(id, "--joining")
     }
 

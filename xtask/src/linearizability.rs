@@ -11,7 +11,6 @@ mod faults;
 mod history;
 mod stalls;
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -20,13 +19,15 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use std::{process, thread};
 
 use anyhow::{Context, Result, bail, ensure};
-use clap::{Args, ValueEnum as _};
+use clap::Args;
 use quorate_testkit::Process;
 use serde::{Deserialize, Serialize};
 
 use self::cluster::Cluster;
 use self::faults::{Injector, Kind};
 use self::history::Keys;
+use crate::case::name_of;
+use crate::faults::Counts;
 use crate::network;
 use crate::random::Random;
 use crate::step::{output, step, target};
@@ -79,9 +80,6 @@ struct Plan {
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=100))]
     round_trip_ms: Option<u64>,
 }
-
-/// Counts of events, by name.
-type Counts = BTreeMap<String, u64>;
 
 /// The result of the confined process.
 #[derive(Default, Deserialize, Serialize)]
@@ -145,9 +143,7 @@ fn run_confined(dir: &Path, binary: &Path, seed: u64, plan: &Plan) -> Result<Sum
     command.args([CHECK, "--seed", &seed.to_string(), "--duration", &duration.to_string()]);
     command.args(plan.quick.then_some("--quick"));
     command.args(plan.round_trip_ms.map(|ms| format!("--round-trip-ms={ms}")));
-    for kind in plan.only.iter().filter_map(Kind::to_possible_value) {
-        command.args(["--only", kind.get_name()]);
-    }
+    command.args(plan.only.iter().map(|kind| format!("--only={}", name_of(kind))));
     command.arg("--binary").arg(dir.join("kv")).arg("--confined").arg(dir).stdin(Stdio::null());
     let status = Process::spawn(CHECK, &mut command)?.wait(Duration::from_secs(duration + 1200))?;
     ensure!(status.success(), "the confined process ended with {status}");
@@ -189,10 +185,8 @@ fn check(checker: &Path, dir: &Path) -> Result<Verdict> {
 }
 
 fn judge(summary: &Summary, verdict: &Verdict, plan: &Plan, planted: bool) -> Result<String> {
-    for (title, counts) in [("operations", &summary.operations), ("faults", &summary.faults)] {
-        let counts: Vec<_> = counts.iter().map(|(name, n)| format!("{name}: {n}")).collect();
-        println!("{CHECK}: {title}: {}", counts.join(", "));
-    }
+    println!("{CHECK}: operations: {}", summary.operations);
+    println!("{CHECK}: faults: {}", summary.faults);
     match (verdict.illegal.first(), &summary.error) {
         (Some(file), _) if !planted => bail!("a history is not linearizable: open {file}"),
         (_, Some(error)) => bail!("{error}"),
@@ -202,7 +196,7 @@ fn judge(summary: &Summary, verdict: &Verdict, plan: &Plan, planted: bool) -> Re
     ensure!(verdict.timed_out.is_empty(), "Porcupine timed out on {:?}", verdict.timed_out);
     ensure!(!planted, "Porcupine accepted every history despite {PLANT}");
     let count = |name: &str| {
-        summary.operations.get(name).or(summary.faults.get(name)).copied().unwrap_or(0)
+        summary.operations.0.get(name).or(summary.faults.0.get(name)).copied().unwrap_or(0)
     };
     for name in history::required().into_iter().chain(plan.required()) {
         ensure!(count(&name) > 0, "the run proves too little: it never saw \"{name}\"");
@@ -219,7 +213,7 @@ fn judge(summary: &Summary, verdict: &Verdict, plan: &Plan, planted: bool) -> Re
         verdict.operations,
         count(history::OPEN),
         verdict.histories,
-        plan.kinds().iter().map(|kind| count(kind.name())).sum::<u64>(),
+        plan.kinds().iter().map(|kind| count(&name_of(kind))).sum::<u64>(),
         count(faults::DEPOSED),
         count(faults::WRITE_PAUSE_MS),
         count(faults::SHUTDOWN_MS),
@@ -233,7 +227,8 @@ mod tests {
 
     /// Judges a passing run after a change.
     fn judged(planted: bool, change: impl FnOnce(&mut Summary, &mut Verdict)) -> Result<String> {
-        let counts = |names: Vec<String>| names.into_iter().map(|name| (name, 100)).collect();
+        let counts =
+            |names: Vec<String>| Counts(names.into_iter().map(|name| (name, 100)).collect());
         let plan = Plan::default();
         let (operations, faults) = (counts(history::required()), counts(plan.required()));
         let mut summary = Summary { seconds: 1, operations, faults, error: None };
@@ -252,7 +247,7 @@ mod tests {
         assert!(judged(false, |_, verdict| verdict.operations = 99).is_err());
         assert!(judged(false, |summary, _| summary.seconds = 60).is_err());
         assert!(judged(false, |summary, _| summary.error = Some("a node exited".into())).is_err());
-        assert!(judged(false, |summary, _| drop(summary.faults.pop_first())).is_err());
+        assert!(judged(false, |summary, _| drop(summary.faults.0.pop_first())).is_err());
     }
 
     #[test]

@@ -28,8 +28,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use quorate_system_tests::{
-    Group, binary, case, confine, damage, demo, licenses, load, markdown, network, planted, random,
-    scratch, secure, step,
+    Group, binary, case, confine, damage, demo, faults, licenses, load, markdown, network, planted,
+    random, scratch, secure, step,
 };
 
 /// The load generator decodes millions of records.

@@ -3,14 +3,16 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::process::ExitStatus;
+use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::{Context, Result, ensure};
-use quorate_testkit::{End, Process, Signal, matching_lines, wait_for};
+use quorate_testkit::{End, Process, matching_lines, wait_for};
 use redis_protocol::resp2::types::OwnedFrame;
 
 use super::stalls::HANG;
+use crate::faults::{self, Cluster as _};
 use crate::kv::{Client, Layout, Member, Status};
 use crate::network::{self, NODES};
 
@@ -21,6 +23,55 @@ pub(super) struct Cluster {
     layout: Layout,
     dir: PathBuf,
     running: BTreeMap<u8, Process>,
+    /// Whether the latest shutdown left a blocked call behind.
+    pub(super) was_blocked: bool,
+}
+
+impl faults::Cluster for Cluster {
+    type Id = u8;
+
+    const EXIT_TIMEOUT: Duration = HANG;
+
+    fn ids(&self) -> Vec<u8> {
+        NODES.into()
+    }
+
+    fn data_dir(&self, node: u8) -> Result<PathBuf> {
+        Ok(self.dir.join(format!("node{node}")))
+    }
+
+    fn process(&mut self, node: u8) -> Result<&mut Process> {
+        self.running.get_mut(&node).context("the node is not running")
+    }
+
+    fn take_process(&mut self, node: u8, _: End) -> Result<Process> {
+        self.running.remove(&node).context("the node is not running")
+    }
+
+    fn restart_all(&mut self, nodes: &[u8]) -> Result<()> {
+        for &node in nodes {
+            let mut command = network::command(node);
+            command.env("KV_FAULTS", self.app_dir(node));
+            self.running.insert(node, self.layout.start(node, Some(command), &FLAGS)?);
+        }
+        Ok(())
+    }
+
+    /// A shutdown may fail only because it left a blocked call behind.
+    fn check_exit(&mut self, node: u8, how: End, status: ExitStatus) -> Result<()> {
+        if how == End::Kill {
+            return Ok(());
+        }
+        let log = self.dir.join(format!("node{node}.log"));
+        let errors = matching_lines(&log, |line| line.starts_with("error: "))?;
+        self.was_blocked = status.code() == Some(1)
+            && errors.last().is_some_and(|line| line.contains("has not returned"));
+        ensure!(
+            status.success() || self.was_blocked,
+            "node {node} ended with {status}: {errors:?}"
+        );
+        Ok(())
+    }
 }
 
 impl Cluster {
@@ -31,44 +82,14 @@ impl Cluster {
             client: network::client_address(id),
         };
         let layout = Layout::format(binary, dir, NODES.map(member).to_vec(), 3)?;
-        let mut cluster = Cluster { layout, dir: dir.to_owned(), running: BTreeMap::new() };
+        let (dir, running) = (dir.to_owned(), BTreeMap::new());
+        let mut cluster = Cluster { layout, dir, running, was_blocked: false };
         for node in NODES {
             fs::create_dir(cluster.app_dir(node))?;
             cluster.reset_state(node, node % 2 == 1)?;
-            cluster.restart(node)?;
+            cluster.restart_all(&[node])?;
         }
         Ok(cluster)
-    }
-
-    pub(super) fn restart(&mut self, node: u8) -> Result<()> {
-        let mut command = network::command(node);
-        command.env("KV_FAULTS", self.app_dir(node));
-        let process = self.layout.start(node, Some(command), &FLAGS)?;
-        self.running.insert(node, process);
-        Ok(())
-    }
-
-    pub(super) fn kill(&mut self, node: u8) -> Result<()> {
-        self.running.remove(&node).context("the node is not running")?.end(End::Kill).map(drop)
-    }
-
-    pub(super) fn signal(&mut self, node: u8, signal: Signal) -> Result<()> {
-        self.running.get_mut(&node).context("the node is not running")?.signal(signal)
-    }
-
-    /// Sends SIGTERM, and returns the time until the exit and whether the node left a blocked call
-    /// behind. Any other failure is an error.
-    pub(super) fn shut_down(&mut self, node: u8) -> Result<(Duration, bool)> {
-        let mut process = self.running.remove(&node).context("the node is not running")?;
-        let began = Instant::now();
-        process.signal(Signal::TERM)?;
-        let (status, took) = (process.wait(HANG)?, began.elapsed());
-        let log = self.dir.join(format!("node{node}.log"));
-        let errors = matching_lines(&log, |line| line.starts_with("error: "))?;
-        let was_blocked = status.code() == Some(1)
-            && errors.last().is_some_and(|line| line.contains("has not returned"));
-        ensure!(status.success() || was_blocked, "node {node} ended with {status}: {errors:?}");
-        Ok((took, was_blocked))
     }
 
     /// Fails if a node has exited.
@@ -76,9 +97,9 @@ impl Cluster {
         self.running.values_mut().try_for_each(Process::check)
     }
 
-    /// Deletes all data of a stopped node.
-    pub(super) fn wipe(&self, node: u8, is_on_disk: bool) -> Result<()> {
-        self.layout.replace_disk(node)?;
+    /// Prepares a node whose disk was wiped.
+    pub(super) fn format(&self, node: u8, is_on_disk: bool) -> Result<()> {
+        self.layout.format_empty_disk(node)?;
         self.reset_state(node, is_on_disk)
     }
 

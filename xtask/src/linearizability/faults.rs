@@ -7,11 +7,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
-use quorate_testkit::{Signal, wait_for};
+use quorate_testkit::wait_for;
 
 use super::cluster::{self, Cluster};
 use super::stalls::{self, HANG, MAX_SHUTDOWN, MAX_WRITE_PAUSE, Stall};
 use super::{CHECK, Counts, Plan, Random};
+use crate::case::name_of;
+use crate::faults::{self, Active, Fault};
 use crate::kv::Status;
 use crate::network::{self, Cut, NODES};
 
@@ -56,29 +58,6 @@ pub(super) const WRITE_PAUSE_MS: &str = "longest write pause in ms";
 pub(super) const SHUTDOWN_MS: &str = "longest shutdown in ms";
 
 impl Kind {
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Isolation => "isolation",
-            Refusal => "refusal",
-            Split => "split",
-            OneWayPackets => "one-way packet loss",
-            OneWayConnections => "one-way connection loss",
-            Pause => "pause",
-            Kill => "kill",
-            Transfer => "transfer",
-            AddVoter => "voter added",
-            RemoveVoter => "voter removed",
-            Wipe => "wiped disk",
-            BlockedApply => "blocked apply",
-            BlockedCommit => "blocked commit",
-            BlockedSnapshot => "blocked snapshot",
-            BlockedIterator => "blocked snapshot iterator",
-            SlowApply => "slow apply",
-            SlowCommit => "slow commit",
-            SlowSnapshot => "slow snapshot",
-        }
-    }
-
     fn stall(self) -> Option<Stall> {
         let (method, delay_ms) = match self {
             BlockedApply => ("apply", None),
@@ -113,18 +92,16 @@ impl Plan {
         let deposed = kinds.contains(&Refusal).then_some(DEPOSED);
         let abandoned =
             (!self.quick && kinds.iter().any(|kind| kind.blocks())).then_some(ABANDONED);
-        let names = kinds.into_iter().map(Kind::name).chain(deposed).chain(abandoned);
-        names.map(str::to_owned).collect()
+        let events = deposed.into_iter().chain(abandoned).map(str::to_owned);
+        kinds.iter().map(name_of).chain(events).collect()
     }
 }
 
 pub(super) struct Injector<'a> {
-    cluster: &'a mut Cluster,
+    faults: faults::Injector<'a, Cluster>,
     plan: &'a Plan,
-    random: Random,
     /// The faults that took effect.
     counts: &'a mut Counts,
-    start: Instant,
     may_overlap: bool,
 }
 
@@ -135,25 +112,26 @@ impl<'a> Injector<'a> {
         random: Random,
         counts: &'a mut Counts,
     ) -> Self {
-        Injector { cluster, plan, random, counts, start: Instant::now(), may_overlap: false }
+        let faults = faults::Injector::new(CHECK, cluster, random);
+        Injector { faults, plan, counts, may_overlap: false }
     }
 
     /// Injects faults, and leaves the cluster healthy.
     pub(super) fn run(mut self, stop: &AtomicBool) -> Result<()> {
         let duration = Duration::from_secs(self.plan.duration);
-        let mut view = self.cluster.wait_until_healthy()?;
+        let mut view = self.faults.cluster.wait_until_healthy()?;
         loop {
-            for kind in self.random.shuffled(self.plan.kinds()) {
+            for kind in self.faults.random.shuffled(self.plan.kinds()) {
                 // A transfer or a voter change may be rejected while a node catches up.
                 for _attempt in 0..3 {
-                    let is_over = self.may_overlap && self.start.elapsed() >= duration;
+                    let is_over = self.may_overlap && self.faults.elapsed() >= duration;
                     if is_over || stop.load(Ordering::Relaxed) {
                         return Ok(());
                     }
-                    let took_effect = self.inject(kind, &view).with_context(|| kind.name())?;
-                    self.cluster.wait_until_healthy().with_context(|| kind.name())?;
-                    thread::sleep(self.millis(400, 1200));
-                    view = self.cluster.wait_until_healthy()?;
+                    let took_effect = self.inject(kind, &view).with_context(|| name_of(&kind))?;
+                    self.faults.cluster.wait_until_healthy().with_context(|| name_of(&kind))?;
+                    self.faults.sleep(400..1200)?;
+                    view = self.faults.cluster.wait_until_healthy()?;
                     if took_effect {
                         break;
                     }
@@ -166,47 +144,38 @@ impl<'a> Injector<'a> {
     /// Injects and undoes one fault. Returns whether it took effect.
     fn inject(&mut self, kind: Kind, view: &Status) -> Result<bool> {
         let leader = view.leader.context("no leader")?;
-        let is_random = self.may_overlap && self.random.one_in(3);
-        let victim = if is_random { self.random.pick(&NODES) } else { leader };
-        let others = |node| NODES.into_iter().filter(move |other| *other != node);
-        let both_ways = |node| others(node).flat_map(|to| [(node, to), (to, node)]).collect();
+        let is_random = self.may_overlap && self.faults.random.one_in(3);
+        let victim = if is_random { self.faults.random.pick(&NODES) } else { leader };
         let took_effect = match kind {
-            Isolation => self.partition(kind, both_ways(leader), Cut::Packets, view)?,
-            Refusal => self.partition(kind, both_ways(leader), Cut::Refused, view)?,
+            Isolation | Refusal => {
+                let how = if kind == Refusal { Cut::Refused } else { Cut::Packets };
+                let cut = self.faults.begin(Fault::Partition(how), &[leader])?;
+                self.watch_partition(kind, cut, view)?
+            }
             Split => {
-                let nodes = self.random.shuffled(NODES);
-                let (left, right) = (&nodes[..2], &nodes[2 + self.random.below(2)..]);
-                let links =
-                    left.iter().flat_map(|a| right.iter().flat_map(|b| [(*a, *b), (*b, *a)]));
-                self.partition(kind, links.collect(), Cut::Packets, view)?
+                let nodes = self.faults.random.shuffled(NODES);
+                let (left, right) = (&nodes[..2], &nodes[2 + self.faults.random.below(2)..]);
+                self.watch_partition(kind, faults::partition(left, right, Cut::Packets)?, view)?
             }
             OneWayPackets | OneWayConnections => {
-                let inbound = self.random.one_in(2);
-                let link = |other| if inbound { (other, victim) } else { (victim, other) };
-                let how =
-                    if matches!(kind, OneWayPackets) { Cut::Packets } else { Cut::Connections };
-                self.partition(kind, others(victim).map(link).collect(), how, view)?
+                let how = if kind == OneWayPackets { Cut::Packets } else { Cut::Connections };
+                let cut = self.faults.begin(Fault::OneWayPartition(how), &[victim])?;
+                self.watch_partition(kind, cut, view)?
             }
             Pause => {
                 self.say(kind, &format!("node {victim}"));
-                self.cluster.signal(victim, Signal::STOP)?;
-                thread::sleep(self.millis(2500, 4500));
-                self.cluster.signal(victim, Signal::CONT)?;
-                true
+                self.faults.inject(Fault::Pause, &[victim], 2500..4500).map(|()| true)?
             }
             Kill => {
-                let all = self.may_overlap && self.random.one_in(4);
+                let all = self.may_overlap && self.faults.random.one_in(4);
                 let victims = if all { NODES.to_vec() } else { vec![victim] };
                 self.say(kind, &format!("nodes {victims:?}"));
-                victims.iter().try_for_each(|node| self.cluster.kill(*node))?;
-                thread::sleep(self.millis(0, 2000));
-                victims.iter().try_for_each(|node| self.cluster.restart(*node))?;
-                true
+                self.faults.inject(Fault::Kill, &victims, 0..2000).map(|()| true)?
             }
             Transfer => {
-                let followers = others(leader).filter(|node| view.voters.contains(node));
-                let target = self.random.shuffled(followers).pop();
-                let via = self.random.pick(&NODES);
+                let followers = view.voters.iter().copied().filter(|node| *node != leader);
+                let target = self.faults.random.shuffled(followers).pop();
+                let via = self.faults.random.pick(&NODES);
                 target.is_some_and(|node| self.request(kind, via, &format!("TRANSFER {node}")))
             }
             AddVoter | RemoveVoter => self.change_voters(kind, leader, view.voters.clone()),
@@ -214,24 +183,18 @@ impl<'a> Injector<'a> {
             _ => self.stall(kind, victim, view).map(|()| true)?,
         };
         if took_effect {
-            self.count(kind.name());
+            self.counts.add(&name_of(&kind));
         }
         Ok(took_effect)
     }
 
-    fn partition(
-        &mut self,
-        kind: Kind,
-        links: Vec<(u8, u8)>,
-        how: Cut,
-        view: &Status,
-    ) -> Result<bool> {
-        self.say(kind, &format!("leader {}, links {links:?}", view.leader.unwrap_or(0)));
-        let end = Instant::now() + self.millis(2500, 5000);
-        network::cut(&links, how)?;
-        if self.may_overlap && self.random.one_in(3) {
-            thread::sleep(self.millis(0, 2500));
-            let second = self.random.pick(&[Pause, Kill, Transfer, AddVoter, RemoveVoter]);
+    /// Looks for a deposed leader during a partition, and then heals it.
+    fn watch_partition(&mut self, kind: Kind, cut: Active<Cluster>, view: &Status) -> Result<bool> {
+        self.say(kind, &format!("leader {}, {}", view.leader.unwrap_or(0), cut.detail));
+        let end = Instant::now() + self.faults.random.millis(2500..5000);
+        if self.may_overlap && self.faults.random.one_in(3) {
+            self.faults.sleep(0..2500)?;
+            let second = self.faults.random.pick(&[Pause, Kill, Transfer, AddVoter, RemoveVoter]);
             self.inject(second, view)?;
         }
         let mut deposed = false;
@@ -240,22 +203,22 @@ impl<'a> Injector<'a> {
             thread::sleep(Duration::from_millis(200));
         }
         if deposed {
-            self.count(DEPOSED);
+            self.counts.add(DEPOSED);
         }
-        Ok(network::heal()? > 0)
+        self.faults.end(cut)
     }
 
     /// Follows the guide's steps for a lost disk.
     fn wipe(&mut self, victim: u8, is_voter: bool) -> Result<()> {
         self.say(Wipe, &format!("node {victim}"));
-        self.cluster.kill(victim)?;
-        self.cluster.wipe(victim, self.random.one_in(2))?;
-        let via = self.random.shuffled(NODES.into_iter().filter(|node| *node != victim))[0];
+        let wipe = self.faults.begin(Fault::WipedDisk, &[victim])?;
+        self.faults.cluster.format(victim, self.faults.random.one_in(2))?;
+        let via = self.faults.random.shuffled(NODES.into_iter().filter(|node| *node != victim))[0];
         let is_listed = |view: &Status| view.voters.contains(&victim);
         if is_voter {
             self.insist(Wipe, via, &format!("REMOVEVOTER {victim}"), |view| !is_listed(view))?;
         }
-        self.cluster.restart(victim)?;
+        self.faults.end(wipe)?;
         if is_voter {
             let add = format!("ADDVOTER {victim} {}", network::raft_address(victim));
             self.insist(Wipe, via, &add, is_listed)?;
@@ -267,38 +230,40 @@ impl<'a> Injector<'a> {
     /// node is shut down in the middle of it.
     fn stall(&mut self, kind: Kind, victim: u8, view: &Status) -> Result<()> {
         let stall = kind.stall().context("not a stall")?;
-        if stall.method == "commit" && !self.cluster.is_on_disk(victim) {
-            self.cluster.kill(victim)?;
-            self.cluster.reset_state(victim, true)?;
-            self.cluster.restart(victim)?;
-            self.cluster.wait_until_healthy()?;
+        if stall.method == "commit" && !self.faults.cluster.is_on_disk(victim) {
+            let kill = self.faults.begin(Fault::Kill, &[victim])?;
+            self.faults.cluster.reset_state(victim, true)?;
+            self.faults.end(kill)?;
+            self.faults.cluster.wait_until_healthy()?;
             if view.leader == Some(victim) {
                 let leads = |view: &Status| view.leader == Some(victim);
                 self.insist(kind, victim, &format!("TRANSFER {victim}"), leads)?;
             }
         }
         self.say(kind, &format!("node {victim}, leader {}", view.leader.unwrap_or(0)));
-        stall.begin(self.cluster, victim)?;
+        stall.begin(self.faults.cluster, victim)?;
         let lasts = if self.plan.quick { Duration::from_secs(1) } else { STALL };
-        let pause = stalls::keep_writing(self.cluster, victim, lasts)?;
+        let pause = stalls::keep_writing(self.faults.cluster, victim, lasts)?;
         self.measure(kind, WRITE_PAUSE_MS, pause, MAX_WRITE_PAUSE)?;
-        let shuts_down = if self.may_overlap { self.random.one_in(2) } else { kind.blocks() };
+        let shuts_down =
+            if self.may_overlap { self.faults.random.one_in(2) } else { kind.blocks() };
         if self.plan.quick || !shuts_down {
-            return self.cluster.end_fault(victim);
+            return self.faults.cluster.end_fault(victim);
         }
-        let (took, was_blocked) = self.cluster.shut_down(victim)?;
-        self.measure(kind, SHUTDOWN_MS, took, MAX_SHUTDOWN)?;
-        if was_blocked {
-            self.count(ABANDONED);
+        let began = Instant::now();
+        let stop = self.faults.begin(Fault::Stop, &[victim])?;
+        self.measure(kind, SHUTDOWN_MS, began.elapsed(), MAX_SHUTDOWN)?;
+        if self.faults.cluster.was_blocked {
+            self.counts.add(ABANDONED);
         }
-        self.cluster.end_fault(victim)?;
-        self.cluster.restart(victim)
+        self.faults.cluster.end_fault(victim)?;
+        self.faults.end(stop).map(drop)
     }
 
     fn measure(&mut self, kind: Kind, name: &str, took: Duration, limit: Duration) -> Result<()> {
         let ms = u64::try_from(took.as_millis())?;
         self.say(kind, &format!("{name}: {ms}"));
-        let longest = self.counts.entry(name.to_owned()).or_default();
+        let longest = self.counts.0.entry(name.to_owned()).or_default();
         *longest = ms.max(*longest);
         ensure!(self.plan.quick || took <= limit, "{name}: {ms}, but the limit is {limit:?}");
         Ok(())
@@ -325,8 +290,8 @@ impl<'a> Injector<'a> {
     /// Keeps between three and five voters, by making the opposite change first if necessary.
     fn change_voters(&mut self, kind: Kind, leader: u8, mut voters: Vec<u8>) -> bool {
         let observers = NODES.into_iter().filter(|node| !voters.contains(node));
-        let observer = self.random.shuffled(observers).pop();
-        let via = self.random.pick(&NODES);
+        let observer = self.faults.random.shuffled(observers).pop();
+        let via = self.faults.random.pick(&NODES);
         let add = |injector: &Self, node| {
             injector.request(kind, via, &format!("ADDVOTER {node} {}", network::raft_address(node)))
         };
@@ -336,11 +301,15 @@ impl<'a> Injector<'a> {
             (AddVoter, Some(node)) => add(self, node),
             (AddVoter, None) => {
                 voters.retain(|node| *node != leader);
-                let node = self.random.pick(&voters);
+                let node = self.faults.random.pick(&voters);
                 remove(self, node) && add(self, node)
             }
             _ => {
-                let node = if self.random.one_in(2) { leader } else { self.random.pick(&voters) };
+                let node = if self.faults.random.one_in(2) {
+                    leader
+                } else {
+                    self.faults.random.pick(&voters)
+                };
                 let has_spare = voters.len() > 3 || observer.is_some_and(|node| add(self, node));
                 has_spare && remove(self, node)
             }
@@ -357,20 +326,8 @@ impl<'a> Injector<'a> {
         result.is_ok()
     }
 
-    fn millis(&mut self, least: usize, most: usize) -> Duration {
-        Duration::from_millis((least + self.random.below(most - least)) as u64)
-    }
-
-    fn count(&mut self, name: &str) {
-        *self.counts.entry(name.to_owned()).or_default() += 1;
-    }
-
     fn say(&self, kind: Kind, detail: &str) {
-        println!(
-            "{CHECK}: {:6.1} s: {}: {detail}",
-            self.start.elapsed().as_secs_f64(),
-            kind.name()
-        );
+        self.faults.say(&format!("{}: {detail}", name_of(&kind)));
     }
 }
 

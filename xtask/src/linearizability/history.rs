@@ -98,7 +98,7 @@ impl Keys {
         file.and_then(|mut file| file.write_all(&line))
             .with_context(|| path.display().to_string())?;
         for name in names(operation) {
-            *state.counts.entry(name).or_default() += 1;
+            state.counts.add(&name);
         }
         let Some(slot) = state.active.iter().position(|key| key.number == number) else {
             return Ok(());
@@ -120,7 +120,7 @@ impl Keys {
 
     /// Counts an operation that had no effect, and so is in no history.
     pub(super) fn count(&self, name: &str) {
-        *self.lock().counts.entry(name.to_owned()).or_default() += 1;
+        self.lock().counts.add(name);
     }
 
     pub(super) fn counts(&self) -> Counts {
