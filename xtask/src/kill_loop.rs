@@ -30,8 +30,10 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 
 use crate::binary;
+use crate::faults::Injector;
+use crate::random::Random;
 use crate::step::target;
-use failure::Failure;
+use failure::Found;
 use plant::Plant;
 use quorate_testkit::{NO_SNAPSHOTS, NodeSpec, ProcessCluster, Release};
 use rounds::{Figures, Loop, NODES};
@@ -129,15 +131,15 @@ pub(crate) fn run(options: &Options) -> Result<String> {
             clean_up(&dir, keep)?;
             Ok(figures.to_string())
         }
-        (None, Err(failure)) => {
-            bail!("round {}: {failure}; seed {seed}, see {}", rounds_done + 1, dir.display())
+        (None, Err(error)) => {
+            bail!("round {}: {error:#}; seed {seed}, see {}", rounds_done + 1, dir.display())
         }
-        (Some(_), Err(Failure::Found { check, detail })) => {
-            println!("kill-loop: {check}: {detail}");
+        (Some(_), Err(error)) => {
+            let found: Found = error.downcast()?;
+            println!("kill-loop: {found}");
             clean_up(&dir, keep)?;
-            Ok(format!("caught in round {} by {check}", rounds_done + 1))
+            Ok(format!("caught in round {} by {}", rounds_done + 1, found.check))
         }
-        (Some(_), Err(Failure::Broken(error))) => Err(error),
         (Some(_), Ok(figures)) => {
             bail!("not caught: {figures}; seed {seed}, see {}", dir.display())
         }
@@ -150,7 +152,7 @@ fn judge(
     seed: u64,
     dir: &Path,
     rounds_done: &mut u32,
-) -> Result<Figures, Failure> {
+) -> Result<Figures> {
     let properties = match options.snapshots {
         _ if options.corrupt => rounds::corrupt::PROPERTIES.to_owned(),
         // Kafka logs an error for a small segment size.
@@ -167,11 +169,13 @@ fn judge(
     if let Some(release) = &kafka {
         builder = builder.release(release);
     }
-    let mut looping = Loop::start(builder.format()?, seed, options)?;
+    let mut random = Random::new(seed);
+    let mut looping = Loop::start(builder.format()?, random.fork(), options)?;
+    let mut faults = Injector::new("kill-loop", &mut looping, random);
     for round in 1..=options.rounds {
         match options.corrupt {
-            true => looping.corrupt_round(round, options.rounds)?,
-            false => looping.round(round, options.rounds)?,
+            true => rounds::corrupt::round(&mut faults, round, options.rounds)?,
+            false => rounds::round(&mut faults, round, options.rounds)?,
         }
         *rounds_done = round;
     }

@@ -1,10 +1,11 @@
 //! The `quorum-state` files after each kill: a replica keeps its epochs and its votes.
 
+use std::collections::HashMap;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use serde_json::Value;
 
 use super::failure::{Checked, found};
@@ -19,29 +20,21 @@ struct State {
 }
 
 /// What each directory said last.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Elections {
-    last: Vec<State>,
+    last: HashMap<i32, State>,
 }
 
 impl Elections {
-    /// Of as many directories, none of which has seen an election.
-    pub(super) fn new(nodes: usize) -> Elections {
-        Elections { last: vec![State { epoch: 0, leader: -1, voted: (-1, String::new()) }; nodes] }
-    }
-
     /// Reads a stopped node's file. `led` is the latest epoch that the node said it leads.
-    pub(super) fn check(&mut self, node: usize, log_dir: &Path, led: Option<i32>) -> Checked {
-        let path = log_dir.join("quorum-state");
-        let text = match fs::read_to_string(&path) {
+    pub(super) fn check(&mut self, node: i32, path: &Path, led: Option<i32>) -> Checked {
+        let text = match fs::read_to_string(path) {
             Ok(text) => text,
             // No file is epoch 0, which a fresh directory may well have.
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 return self.compare(node, None, led);
             }
-            Err(error) => {
-                return Err(anyhow!(error).context(path.display().to_string()).into());
-            }
+            Err(error) => return Err(error).context(path.display().to_string()),
         };
         match parse(&text) {
             Ok(state) => self.compare(node, Some(state), led),
@@ -49,34 +42,31 @@ impl Elections {
         }
     }
 
-    fn compare(&mut self, node: usize, state: Option<State>, led: Option<i32>) -> Checked {
-        let Some(last) = self.last.get_mut(node) else { return Ok(()) };
-        let now = match state {
-            Some(state) => state,
-            None => State { epoch: 0, leader: -1, voted: (-1, String::new()) },
-        };
-        let name = node + 1;
+    fn compare(&mut self, node: i32, state: Option<State>, led: Option<i32>) -> Checked {
+        let initial = || State { epoch: 0, leader: -1, voted: (-1, String::new()) };
+        let (last, now) =
+            (self.last.entry(node).or_insert_with(initial), state.unwrap_or_else(initial));
         if let Some(led) = led
             && now.epoch < i64::from(led)
         {
             let detail =
-                format!("node {name} led epoch {led}, but its disk has epoch {}", now.epoch);
+                format!("node {node} led epoch {led}, but its disk has epoch {}", now.epoch);
             return found("epoch-promised", detail);
         }
         if now.epoch < last.epoch {
-            let detail = format!("on the disk of node {name}: {now:?} after {last:?}");
+            let detail = format!("on the disk of node {node}: {now:?} after {last:?}");
             return found("epoch-back", detail);
         }
         if now.epoch == last.epoch {
             let somebody = |id: i64| id >= 0;
             if somebody(last.leader) && now.leader != last.leader && somebody(now.leader) {
-                let detail = format!("on the disk of node {name}: {now:?} after {last:?}");
+                let detail = format!("on the disk of node {node}: {now:?} after {last:?}");
                 return found("leader-changed", detail);
             }
             // Once the leader of the epoch is known, the vote may be dropped: nobody else can win it.
             let dropped = !somebody(now.voted.0) && somebody(now.leader);
             if somebody(last.voted.0) && now.voted != last.voted && !dropped {
-                let detail = format!("on the disk of node {name}: {now:?} after {last:?}");
+                let detail = format!("on the disk of node {node}: {now:?} after {last:?}");
                 return found("vote-changed", detail);
             }
         }
@@ -112,7 +102,7 @@ mod tests {
 
     #[test]
     fn epochs_and_votes_are_kept() {
-        let mut elections = Elections::new(1);
+        let mut elections = Elections::default();
         for state in
             [None, file(1, -1, -1), file(1, -1, 2), file(1, 2, 2), file(1, 2, -1), file(4, -1, 3)]
         {
@@ -123,14 +113,14 @@ mod tests {
 
     #[test]
     fn an_epoch_that_was_led_is_on_the_disk() {
-        let mut elections = Elections::new(1);
+        let mut elections = Elections::default();
         assert_eq!(check_of(elections.compare(0, file(4, 2, 2), Some(5))), "epoch-promised");
         assert_eq!(check_of(elections.compare(0, None, Some(1))), "epoch-promised");
     }
 
     #[test]
     fn an_epoch_does_not_go_back() {
-        let mut elections = Elections::new(2);
+        let mut elections = Elections::default();
         elections.compare(0, file(4, 2, 2), None).expect("first");
         elections.compare(1, file(3, 2, 2), None).expect("another directory");
         assert_eq!(check_of(elections.compare(0, file(3, 2, 2), None)), "epoch-back");
@@ -140,7 +130,7 @@ mod tests {
     #[test]
     fn a_vote_is_not_changed_nor_forgotten() {
         for after in [file(4, -1, 3), file(4, -1, -1), file(4, 1, 3)] {
-            let mut elections = Elections::new(1);
+            let mut elections = Elections::default();
             elections.compare(0, file(4, -1, 2), None).expect("first");
             assert_eq!(check_of(elections.compare(0, after, None)), "vote-changed");
         }
@@ -148,7 +138,7 @@ mod tests {
 
     #[test]
     fn an_epoch_has_one_leader() {
-        let mut elections = Elections::new(1);
+        let mut elections = Elections::default();
         elections.compare(0, file(4, 2, 2), None).expect("first");
         assert_eq!(check_of(elections.compare(0, file(4, 3, 2), None)), "leader-changed");
     }
@@ -158,7 +148,7 @@ mod tests {
         let dir = std::env::temp_dir().join(format!("quorate-elections-{}", std::process::id()));
         fs::create_dir_all(&dir).expect("a directory");
         fs::write(dir.join("quorum-state"), "{\"leaderId\":1").expect("a file");
-        let result = Elections::new(1).check(0, &dir, None);
+        let result = Elections::default().check(0, &dir.join("quorum-state"), None);
         fs::remove_dir_all(&dir).expect("removed");
         assert_eq!(check_of(result), "election-file");
     }

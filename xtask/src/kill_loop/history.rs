@@ -8,7 +8,7 @@ use super::lines::{Id, Outcome, Place};
 /// One start of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Incarnation {
-    pub(crate) node: usize,
+    pub(crate) node: i32,
     pub(crate) start: u32,
 }
 
@@ -73,7 +73,7 @@ impl History {
     }
 
     /// The latest epoch that a node said it leads.
-    pub(super) fn latest_led_by(&self, node: usize) -> Option<i32> {
+    pub(super) fn latest_led_by(&self, node: i32) -> Option<i32> {
         self.leaders.iter().rev().find(|(_, who)| who.node == node).map(|(epoch, _)| *epoch)
     }
 

@@ -7,19 +7,14 @@ use std::collections::HashMap;
 use std::fmt;
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::anyhow;
+use anyhow::{bail, ensure};
 use quorate_admin::{Endpoint, block_on, create_snapshot};
 use quorate_testkit::logs::Log;
-use quorate_testkit::{
-    NO_IDLE_WRITES, NodeSpec, Process, ProcessCluster, Release, Signal, wait_for,
-};
-use rand_xoshiro::Xoshiro256PlusPlus;
-use rand_xoshiro::rand_core::{Rng, SeedableRng};
+use quorate_testkit::{End, NO_IDLE_WRITES, NodeSpec, Process, ProcessCluster, Release, wait_for};
 
 use super::Options;
 use super::disk::Disk;
@@ -30,11 +25,11 @@ use super::lines::Outcome;
 use super::output::{self, Event, Printed};
 use super::verdict;
 use crate::binary::POWER_CUT_SEED;
+use crate::faults::{Cluster, Fault, Injector};
+use crate::random::Random;
 
 /// The number of voters, except with `--sole-voter`.
 pub(super) const NODES: usize = 3;
-/// The node id for each index.
-const IDS: [i32; NODES] = [1, 2, 3];
 
 /// What the leader appends. The rate leaves room, so that a round's time is the quorum's own.
 const WORKLOAD: &str = "inflight=64,size=64,rate=2000";
@@ -74,12 +69,12 @@ enum Kind {
 pub(super) struct Loop {
     cluster: ProcessCluster,
     /// How often each node has been started.
-    starts: [u32; NODES],
+    starts: HashMap<i32, u32>,
     /// Whether nodes make snapshots of what they append.
     has_snapshots: bool,
     /// Whether `quorum-state` is deleted before every start.
     has_start_script: bool,
-    random: Xoshiro256PlusPlus,
+    random: Random,
     history: History,
     elections: Elections,
     corruption: corrupt::Corruption,
@@ -115,17 +110,163 @@ pub(super) struct Figures {
     seconds: u64,
 }
 
+/// Runs one round.
+pub(super) fn round(faults: &mut Injector<Loop>, round: u32, of: u32) -> Checked {
+    let start = Instant::now();
+    let acknowledged = faults.cluster.history.acknowledged().len();
+    faults.sleep(200..1000)?;
+    let kind = faults.cluster.kind(round);
+    let Figures { kills, leader_kills, .. } = faults.cluster.figures;
+    let elections = faults.cluster.figures.leaderless_ms.len();
+    inject(faults, kind, round.is_multiple_of(3))?;
+    let waited = faults.cluster.wait_for_progress()?;
+    let Loop { figures, history, .. } = faults.cluster;
+    figures.rounds = round;
+    println!(
+        "kill-loop: round {round}/{of}: {kind:?}, {} killed, the leader {} times, acknowledged {}, epoch {}, \
+         progress after {} ms, without a leader for {:?} ms, {:.1} s",
+        figures.kills - kills,
+        figures.leader_kills - leader_kills,
+        history.acknowledged().len() - acknowledged,
+        history.latest_leader().map_or(0, |(epoch, _)| epoch),
+        waited.as_millis(),
+        figures.leaderless_ms.get(elections..).unwrap_or_default(),
+        start.elapsed().as_secs_f64(),
+    );
+    Ok(())
+}
+
+/// Injects the faults of a round, and ends them.
+fn inject(faults: &mut Injector<Loop>, kind: Kind, leader_first: bool) -> Checked {
+    let needs_leader = matches!(kind, Kind::Election | Kind::Deposed | Kind::Diverged);
+    let leader = (leader_first || needs_leader).then(|| faults.cluster.wait_for_leader());
+    let nodes = faults.order(faults.cluster.ids(), leader.transpose()?);
+    let (first, others) = nodes.split_at(1);
+    let is_orderly = faults.cluster.has_start_script && faults.random.one_in(2);
+    let end = if is_orderly { Fault::Stop } else { Fault::Kill };
+    match kind {
+        Kind::One => faults.inject(end, first, 0..1500),
+        Kind::Two => {
+            let one = faults.begin(end, first)?;
+            faults.sleep(0..300)?;
+            let two = faults.begin(end, &others[..1])?;
+            faults.sleep(0..300)?;
+            faults.end_all([one, two])
+        }
+        Kind::Again => (0..2).try_for_each(|_| {
+            faults.inject(Fault::Kill, first, 0..800)?;
+            faults.sleep(50..900)
+        }),
+        Kind::Election => {
+            let old = faults.begin(Fault::Kill, first)?;
+            let next = faults.cluster.wait_for_leader()?;
+            let new = faults.begin(Fault::Kill, &[next])?;
+            faults.sleep(0..500)?;
+            faults.end_all([old, new])
+        }
+        Kind::All => {
+            let all = faults.begin(end, &nodes)?;
+            faults.cluster.check_disks()?;
+            faults.end(all).map(drop)
+        }
+        // Check-quorum takes one and a half fetch timeouts, 3 s.
+        Kind::Deposed => faults.inject(Fault::Kill, others, 2500..4500),
+        Kind::Diverged => {
+            let followers = faults.begin(Fault::Kill, others)?;
+            faults.sleep(50..300)?;
+            let leader = faults.begin(Fault::Kill, first)?;
+            faults.end(followers)?;
+            faults.cluster.wait_for_progress()?;
+            faults.end(leader)?;
+            if faults.random.one_in(2) {
+                faults.sleep(0..100)?;
+                faults.inject(Fault::Kill, first, 0..1)?;
+            }
+            Ok(())
+        }
+    }
+}
+
+impl Cluster for Loop {
+    type Id = i32;
+
+    const EXIT_TIMEOUT: Duration = STOP_BOUND;
+
+    fn ids(&self) -> Vec<i32> {
+        self.cluster.controllers().map(|node| node.id).collect()
+    }
+
+    fn data_dir(&self, node: i32) -> Checked<PathBuf> {
+        Ok(self.cluster.node(node)?.data())
+    }
+
+    fn process(&mut self, node: i32) -> Checked<&mut Process> {
+        self.cluster.process(node)
+    }
+
+    fn take_process(&mut self, node: i32, how: End) -> Checked<Process> {
+        self.check_running()?;
+        if how == End::Terminate {
+            // A process that has just started handles signals only by the time it listens.
+            let address = self.cluster.node(node)?.endpoint();
+            wait_for("a listener", STOP_BOUND, || Ok(TcpStream::connect(&address).ok()))?;
+        } else if let Some((_, epoch)) = self.leader().filter(|(leader, _)| *leader == node) {
+            self.figures.leader_kills += 1;
+            self.leaderless.get_or_insert((Instant::now(), epoch));
+        }
+        self.cluster.node_mut(node)?.take_process()
+    }
+
+    fn restart_all(&mut self, nodes: &[i32]) -> Checked {
+        for &node in self.random.shuffled(nodes) {
+            let delay = self.random.millis(0..300);
+            self.wait(delay)?;
+            self.start_node(node, true)?;
+        }
+        Ok(())
+    }
+
+    /// Reads the rest of the node's output, and checks its election state. After SIGTERM, the node
+    /// must hand over and exit with 0.
+    fn check_exit(&mut self, node: i32, how: End, status: ExitStatus) -> Checked {
+        match how {
+            End::Kill => self.figures.kills += 1,
+            End::Terminate if status.success() => self.figures.stops += 1,
+            End::Terminate => {
+                return found("stop", format!("node {node} ended with {status} after SIGTERM"));
+            }
+        }
+        let who = self.incarnation(node);
+        let is_drained = self.listen(DRAIN_BOUND, |this| this.ended.get(&who) == Some(&2))?;
+        ensure!(is_drained, "node {node} is gone, but its pipes stay open");
+        let file = self.quorum_state(node)?;
+        // Killed before it restored the file. The next check compares with the earlier content.
+        if self.has_start_script && !file.exists() {
+            return Ok(());
+        }
+        self.elections.check(node, &file, self.history.latest_led_by(node))
+    }
+
+    fn wait(&mut self, time: Duration) -> Checked {
+        self.listen(time, |_| false).map(drop)
+    }
+}
+
 impl Loop {
     /// Starts all nodes and waits for the first acknowledged records.
-    pub(super) fn start(cluster: ProcessCluster, seed: u64, options: &Options) -> Checked<Loop> {
+    pub(super) fn start(
+        cluster: ProcessCluster,
+        random: Random,
+        options: &Options,
+    ) -> Checked<Loop> {
         let mut this = Loop {
             cluster,
-            starts: [0; NODES],
+            starts: HashMap::new(),
             has_snapshots: options.snapshots || options.corrupt,
             has_start_script: options.delete_quorum_state,
-            random: Xoshiro256PlusPlus::seed_from_u64(seed),
+            random,
             history: History::default(),
-            elections: Elections::new(NODES),
+            elections: Elections::default(),
             corruption: corrupt::Corruption::default(),
             said: sync_channel(QUEUE),
             ended: HashMap::new(),
@@ -134,106 +275,23 @@ impl Loop {
             figures: Figures::default(),
             start: Instant::now(),
         };
-        for node in 0..this.nodes() {
-            this.start_node(node, true)?;
-        }
+        this.start_all(true)?;
         this.wait_for_progress()?;
         let after = this.start.elapsed().as_millis();
         println!("kill-loop: the first record was acknowledged after {after} ms");
         Ok(this)
     }
 
-    /// One round.
-    pub(super) fn round(&mut self, round: u32, of: u32) -> Checked {
-        let start = Instant::now();
-        let acknowledged = self.history.acknowledged().len();
-        self.pause(200, 1000)?;
-        let kind = self.kind(round);
-        let victims = self.victims(kind, round.is_multiple_of(3))?;
-        let (kills, leader_kills) = (self.figures.kills, self.figures.leader_kills);
-        let elections = self.figures.leaderless_ms.len();
-        let is_orderly = self.has_start_script && self.below(2) == 0;
-        let end = if is_orderly { Loop::stop } else { Loop::kill };
-        match kind {
-            Kind::One => {
-                end(self, &victims)?;
-                self.pause(0, 1500)?;
-                self.restart(victims.clone())?;
-            }
-            Kind::Two => {
-                for victim in &victims {
-                    end(self, &[*victim])?;
-                    self.pause(0, 300)?;
-                }
-                self.restart(victims.clone())?;
-            }
-            Kind::Again => {
-                for _ in 0..2 {
-                    self.kill(&victims)?;
-                    self.pause(0, 800)?;
-                    self.restart(victims.clone())?;
-                    self.pause(50, 900)?;
-                }
-            }
-            Kind::Election => {
-                self.kill(&victims)?;
-                let (next, _) = self.wait_for_leader()?;
-                self.kill(&[next])?;
-                self.pause(0, 500)?;
-                self.restart(vec![next, victims.first().copied().unwrap_or(next)])?;
-            }
-            Kind::All => {
-                end(self, &victims)?;
-                self.check_disks()?;
-                self.restart(victims.clone())?;
-            }
-            Kind::Deposed => {
-                let (followers, _) = self.leave_leader_alone()?;
-                // Check-quorum takes one and a half fetch timeouts, 3 s.
-                self.pause(2500, 4500)?;
-                self.restart(followers)?;
-            }
-            Kind::Diverged => {
-                let (followers, leader) = self.leave_leader_alone()?;
-                self.pause(50, 300)?;
-                self.kill(&[leader])?;
-                self.restart(followers)?;
-                self.wait_for_progress()?;
-                self.restart(vec![leader])?;
-                if self.below(2) == 0 {
-                    self.pause(0, 100)?;
-                    self.kill(&[leader])?;
-                    self.restart(vec![leader])?;
-                }
-            }
-        }
-        let waited = self.wait_for_progress()?;
-        self.figures.rounds = round;
-        println!(
-            "kill-loop: round {round}/{of}: {kind:?}, {} killed, the leader {} times, acknowledged {}, epoch {}, \
-             progress after {} ms, without a leader for {:?} ms, {:.1} s",
-            self.figures.kills - kills,
-            self.figures.leader_kills - leader_kills,
-            self.history.acknowledged().len() - acknowledged,
-            self.history.latest_leader().map_or(0, |(epoch, _)| epoch),
-            waited.as_millis(),
-            self.figures.leaderless_ms.get(elections..).unwrap_or_default(),
-            start.elapsed().as_secs_f64(),
-        );
-        Ok(())
-    }
-
     /// Stops the load, lets the quorum come to rest, stops it and judges the logs.
     pub(super) fn finish(mut self, kafka: Option<&Release>) -> Checked<Figures> {
-        self.pause(300, 600)?;
+        let delay = self.random.millis(300..600);
+        self.wait(delay)?;
         self.stop_all()?;
-        for (node, id) in IDS.into_iter().enumerate().take(self.nodes()) {
-            // Snapshots can be compared only if the log stops growing.
-            if self.has_snapshots {
-                self.cluster.replace(id, NodeSpec::quorate().properties(NO_IDLE_WRITES))?;
-            }
-            self.start_node(node, false)?;
+        // Snapshots can be compared only if the log stops growing.
+        if self.has_snapshots {
+            self.replace_all(&NodeSpec::quorate().properties(NO_IDLE_WRITES))?;
         }
+        self.start_all(false)?;
         let high_watermark = self.wait_until_settled()?;
         let last = match self.has_snapshots {
             true => Some(self.take_snapshots()?),
@@ -277,7 +335,7 @@ impl Loop {
             _ if round.is_multiple_of(6) => Kind::Election,
             4 => Kind::Deposed,
             8 => Kind::Diverged,
-            _ => match self.below(100) {
+            _ => match self.random.below(100) {
                 0..40 => Kind::One,
                 40..60 => Kind::Two,
                 60..80 => Kind::Again,
@@ -286,117 +344,32 @@ impl Loop {
         }
     }
 
-    /// The first nodes to be killed, in order.
-    fn victims(&mut self, kind: Kind, leader_first: bool) -> Checked<Vec<usize>> {
-        let mut nodes: Vec<usize> = (0..self.nodes()).collect();
-        self.shuffle(&mut nodes);
-        if leader_first || kind == Kind::Election {
-            let (leader, _) = self.wait_for_leader()?;
-            nodes.sort_by_key(|node| *node != leader);
-        }
-        nodes.truncate(match kind {
-            Kind::One | Kind::Again | Kind::Election => 1,
-            Kind::Two => 2,
-            Kind::All => NODES,
-            // Who that is turns out when it is done.
-            Kind::Deposed | Kind::Diverged => 0,
-        });
-        Ok(nodes)
-    }
-
-    /// Kills both followers; returns them and the leader.
-    fn leave_leader_alone(&mut self) -> Checked<(Vec<usize>, usize)> {
-        let (leader, _) = self.wait_for_leader()?;
-        let followers: Vec<usize> = (0..NODES).filter(|node| *node != leader).collect();
-        self.kill(&followers)?;
-        Ok((followers, leader))
-    }
-
-    /// Kills nodes at the same time, reads their last words, and looks at what is on their disks.
-    fn kill(&mut self, nodes: &[usize]) -> Checked {
-        let leader = self.leader();
-        let now = Instant::now();
-        let mut killed = self.signal(nodes.iter().copied(), Signal::KILL)?;
-        for (_, process) in &mut killed {
-            process.wait(STOP_BOUND)?;
-        }
-        for (who, _) in killed {
-            self.figures.kills += 1;
-            if let Some((node, epoch)) = leader
-                && node == who.node
-            {
-                self.figures.leader_kills += 1;
-                self.leaderless.get_or_insert((now, epoch));
-            }
-            self.drain(who)?;
-            self.check_election(who.node)?;
-        }
-        Ok(())
-    }
-
-    /// Signals those of `nodes` that are running, and takes their processes out of the cluster.
-    fn signal(
-        &mut self,
-        nodes: impl Iterator<Item = usize>,
-        signal: Signal,
-    ) -> Checked<Vec<(Incarnation, Process)>> {
-        self.check_running()?;
-        let mut signalled = Vec::new();
-        for node in nodes {
-            let Some(who) = self.incarnation(node) else { continue };
-            let mut process = self.cluster.node_mut(IDS[node])?.take_process()?;
-            process.signal(signal)?;
-            signalled.push((who, process));
-        }
-        Ok(signalled)
-    }
-
-    /// Identifies the current process of a node, if it is running.
-    fn incarnation(&self, node: usize) -> Option<Incarnation> {
-        let is_running = self.cluster.node(IDS[node]).ok()?.is_running();
-        is_running.then_some(Incarnation { node, start: self.starts[node] })
+    /// Identifies the latest process of a node.
+    fn incarnation(&self, node: i32) -> Incarnation {
+        Incarnation { node, start: self.starts.get(&node).copied().unwrap_or(0) }
     }
 
     fn log_file(&self, who: Incarnation) -> PathBuf {
-        self.cluster.dir().join(format!("node-{}-start-{:04}.log", IDS[who.node], who.start))
+        self.cluster.dir().join(format!("node-{}-start-{:04}.log", who.node, who.start))
     }
 
-    fn check_election(&mut self, node: usize) -> Checked {
-        let led = self.history.latest_led_by(node);
-        let log_dir = self.cluster.node(IDS[node])?.log_dir();
-        // Killed before it restored the file. The next check compares with the earlier content.
-        if self.has_start_script && !log_dir.join("quorum-state").exists() {
-            return Ok(());
-        }
-        self.elections.check(node, &log_dir, led)
+    /// Changes the program or the properties of all nodes, which must be stopped.
+    fn replace_all(&mut self, spec: &NodeSpec) -> Checked {
+        self.ids().into_iter().try_for_each(|node| self.cluster.replace(node, spec.clone()))
     }
 
-    /// Waits until everything that an ended process wrote was read.
-    fn drain(&mut self, who: Incarnation) -> Checked {
-        let all_read = |this: &Loop| this.ended.get(&who).is_some_and(|streams| *streams == 2);
-        match self.listen(DRAIN_BOUND, all_read)? {
-            true => Ok(()),
-            false => Err(anyhow!("node {} is gone, but its pipes stay open", who.node + 1).into()),
-        }
+    fn start_all(&mut self, appends: bool) -> Checked {
+        self.ids().into_iter().try_for_each(|node| self.start_node(node, appends))
     }
 
-    fn restart(&mut self, mut nodes: Vec<usize>) -> Checked {
-        self.shuffle(&mut nodes);
-        for node in nodes {
-            self.pause(0, 300)?;
-            self.start_node(node, true)?;
-        }
-        Ok(())
-    }
-
-    fn start_node(&mut self, node: usize, appends: bool) -> Checked {
-        let seed = self.random.next_u64() >> 32;
+    fn start_node(&mut self, node: i32, appends: bool) -> Checked {
+        let seed = self.random.below(usize::MAX);
         let keys = if self.has_snapshots { format!(",keys={KEYS}") } else { String::new() };
         self.run_start_script(node)?;
-        self.starts[node] += 1;
-        let who = Incarnation { node, start: self.starts[node] };
+        *self.starts.entry(node).or_default() += 1;
+        let who = self.incarnation(node);
         let log = self.log_file(who);
-        let process = self.cluster.node_mut(IDS[node])?.start_with(|name, command, _| {
+        let process = self.cluster.node_mut(node)?.start_with(|name, command, _| {
             if appends {
                 command.args(["--workload", &format!("{WORKLOAD}{keys}")]);
             }
@@ -419,7 +392,7 @@ impl Loop {
         for _ in 0..=NODES {
             let high_watermark = self.wait_until_settled()?;
             // The followers have to learn the high watermark and apply the log up to it.
-            self.pause(500, 500)?;
+            self.wait(Duration::from_millis(500))?;
             let ends = self.snapshot_ends()?;
             if self.wait_until_settled()? != high_watermark {
                 continue;
@@ -448,8 +421,7 @@ impl Loop {
     /// Reads and decodes every node's log. All nodes must be down: a workload that runs meanwhile
     /// lengthens the logs in proportion to this work, and each later check takes longer still.
     fn read_disks(&self) -> anyhow::Result<Vec<Disk>> {
-        let read = |node: usize| Log::load(&self.cluster.node(IDS[node])?.log_dir());
-        (0..self.nodes()).map(|node| read(node).map(Disk::decode)).collect()
+        self.cluster.nodes().map(|node| Log::load(&node.log_dir()).map(Disk::decode)).collect()
     }
 
     /// Whatever was acknowledged when all nodes were down was on the disks of a majority.
@@ -463,37 +435,7 @@ impl Loop {
     }
 
     fn stop_all(&mut self) -> Checked {
-        self.stop(&Vec::from_iter(0..self.nodes()))
-    }
-
-    /// Sends SIGTERM; each node must hand over and exit with 0.
-    fn stop(&mut self, nodes: &[usize]) -> Checked {
-        // A process that has just started handles signals only by the time it listens.
-        for node in nodes.iter().filter(|node| self.incarnation(**node).is_some()) {
-            let address = self.cluster.node(IDS[*node])?.endpoint();
-            wait_for("a listener", STOP_BOUND, || Ok(TcpStream::connect(&address).ok()))?;
-        }
-        let stopping = self.signal(nodes.iter().copied(), Signal::TERM)?;
-        let deadline = Instant::now() + STOP_BOUND;
-        for (who, mut process) in stopping {
-            let name = who.node + 1;
-            let status = loop {
-                if let Some(status) = process.try_wait()? {
-                    break status;
-                }
-                if Instant::now() >= deadline {
-                    return found("stop", format!("node {name} runs {STOP_BOUND:?} after SIGTERM"));
-                }
-                self.listen(Duration::from_millis(10), |_| false)?;
-            };
-            if !status.success() {
-                return found("stop", format!("node {name} ended with {status} after SIGTERM"));
-            }
-            self.figures.stops += 1;
-            self.drain(who)?;
-            self.check_election(who.node)?;
-        }
-        Ok(())
+        self.stop(&self.cluster.running())
     }
 
     fn wait_until_settled(&mut self) -> Checked<i64> {
@@ -509,22 +451,21 @@ impl Loop {
             if Instant::now() >= deadline {
                 return found("settle", format!("after {SETTLE_BOUND:?}: {description:?}"));
             }
-            self.listen(Duration::from_millis(200), |_| false)?;
-            // `listen` returns early only if there is something to hear.
-            sleep(Duration::from_millis(10));
+            self.wait(Duration::from_millis(200))?;
         }
     }
 
     /// The node that leads, as far as is known, and its epoch.
-    fn leader(&self) -> Option<(usize, i32)> {
+    fn leader(&self) -> Option<(i32, i32)> {
         let (epoch, who) = self.history.latest_leader()?;
-        (self.incarnation(who.node) == Some(who)).then_some((who.node, epoch))
+        let is_running = self.cluster.node(who.node).ok()?.is_running();
+        (is_running && self.incarnation(who.node) == who).then_some((who.node, epoch))
     }
 
-    fn wait_for_leader(&mut self) -> Checked<(usize, i32)> {
+    fn wait_for_leader(&mut self) -> Checked<i32> {
         self.listen(PROGRESS_BOUND, |this| this.leader().is_some())?;
         match self.leader() {
-            Some(leader) => Ok(leader),
+            Some((leader, _)) => Ok(leader),
             None => found("progress", format!("no leader for {PROGRESS_BOUND:?}")),
         }
     }
@@ -537,13 +478,6 @@ impl Loop {
             true => Ok(now.elapsed()),
             false => found("progress", format!("nothing was acknowledged for {PROGRESS_BOUND:?}")),
         }
-    }
-
-    /// Goes on listening for a random time.
-    fn pause(&mut self, from_ms: u64, to_ms: u64) -> Checked {
-        let ms = from_ms + self.below(to_ms - from_ms + 1);
-        self.listen(Duration::from_millis(ms), |_| false)?;
-        Ok(())
     }
 
     /// Takes in what the nodes say until something is true, which it returns, or for so long.
@@ -560,18 +494,15 @@ impl Loop {
             match self.said.1.recv_timeout((deadline - now).min(Duration::from_millis(50))) {
                 Ok(said) => self.hear(said)?,
                 Err(RecvTimeoutError::Timeout) => self.check_running()?,
-                Err(RecvTimeoutError::Disconnected) => {
-                    return Err(anyhow!("the channel of lines is closed").into());
-                }
+                Err(RecvTimeoutError::Disconnected) => bail!("the channel of lines is closed"),
             }
         }
     }
 
     fn check_running(&mut self) -> Checked {
-        for node in 0..NODES {
-            let Some(who) = self.incarnation(node) else { continue };
-            if let Some(status) = self.cluster.process(IDS[who.node])?.try_wait()? {
-                let log = self.log_file(who);
+        for node in self.cluster.running() {
+            if let Some(status) = self.process(node)?.try_wait()? {
+                let log = self.log_file(self.incarnation(node));
                 return found(
                     "exit",
                     format!("{status} of a node by itself, see {}", log.display()),
@@ -582,7 +513,7 @@ impl Loop {
     }
 
     fn hear(&mut self, Printed { who, at, event }: Printed) -> Checked {
-        let node = who.node + 1;
+        let node = who.node;
         match event {
             Event::Outcome(id, outcome) => {
                 if let Outcome::Acknowledged(place) = outcome {
@@ -598,23 +529,12 @@ impl Loop {
             }
             Event::Leads(epoch) => self.history.leader(epoch, who),
             Event::IntegrityFault(line) => found("integrity-fault", format!("node {node}: {line}")),
-            Event::UnderRepair(line) => self.corruption.on_report(who.node, line),
+            Event::UnderRepair(line) => self.corruption.on_report(node, line),
             Event::Malformed(line) => found("stdout", format!("node {node}: {line}")),
             Event::Closed => {
                 *self.ended.entry(who).or_default() += 1;
                 Ok(())
             }
-        }
-    }
-
-    fn below(&mut self, bound: u64) -> u64 {
-        self.random.next_u64() % bound.max(1)
-    }
-
-    fn shuffle(&mut self, nodes: &mut [usize]) {
-        for last in (1..nodes.len()).rev() {
-            let other = usize::try_from(self.below(last as u64 + 1)).unwrap_or(0);
-            nodes.swap(last, other);
         }
     }
 }

@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use quorate_storage::repair::MARKER_FILE;
 
-use super::{IDS, Loop, NODES, PROGRESS_BOUND};
+use super::{Loop, PROGRESS_BOUND};
 use crate::damage::Damage;
+use crate::faults::{Cluster as _, Injector};
 use crate::kill_loop::failure::{Checked, found};
 
 /// Short timeouts, small segments, and a snapshot every few rounds.
@@ -17,23 +18,21 @@ pub(in crate::kill_loop) const PROPERTIES: &str = "controller.quorum.fetch.timeo
     metadata.max.retention.bytes=200000\n";
 
 /// Long enough for two voters to elect a leader with these timeouts, if they would.
-const ELECTION_MS: u64 = 900;
+const ELECTION: Duration = Duration::from_millis(900);
 
 /// The damage of the current round.
 #[derive(Debug, Default)]
 pub(super) struct Corruption {
     /// The only node that may be under repair.
-    victim: Option<usize>,
+    victim: Option<i32>,
     /// The victim's log lines about its repair.
     reports: Vec<String>,
-    /// Indexes into [`Damage::ALL`]: every kind is used once before any is repeated.
-    unused: Vec<usize>,
 }
 
 impl Corruption {
-    pub(super) fn on_report(&mut self, node: usize, line: String) -> Checked {
+    pub(super) fn on_report(&mut self, node: i32, line: String) -> Checked {
         if self.victim != Some(node) {
-            return found("false-alarm", format!("node {} was not damaged: {line}", IDS[node]));
+            return found("false-alarm", format!("node {node} was not damaged: {line}"));
         }
         self.reports.push(line);
         Ok(())
@@ -41,39 +40,55 @@ impl Corruption {
 
     /// Whether the victim has named the voters that it waits for, or said that it knows none.
     fn has_diagnosis(&self) -> bool {
-        let others = (0..NODES).filter(|node| Some(*node) != self.victim);
-        let others: Vec<String> = others.map(|node| IDS[node].to_string()).collect();
+        let others = [1, 2, 3].into_iter().filter(|node| Some(*node) != self.victim);
+        let others: Vec<String> = others.map(|node| node.to_string()).collect();
         let voters = format!("voters {}", others.join(", "));
         self.reports.iter().any(|line| line.contains(&voters) || line.contains("no other voter"))
     }
 }
 
-impl Loop {
-    /// Runs one round. The first is always the worst case: the damaged and the lagging voter start
-    /// first, and the damage hits a record that the lagging one lacks.
-    pub(in crate::kill_loop) fn corrupt_round(&mut self, round: u32, of: u32) -> Checked {
-        let start = Instant::now();
-        let (leader, _) = self.wait_for_leader()?;
-        let mut order = [0, 1, 2];
-        self.shuffle(&mut order);
-        if order[0] == leader {
-            order.swap(0, 1);
-        }
-        let [lagging, victim, intact] = order;
-        self.kill(&[lagging])?;
-        let missed = self.wait_for_records(100)?;
-        self.wait_for_records(100)?;
-        self.kill(&[victim, intact])?;
-        self.check_disks()?;
+/// Runs one round. The first is always the worst case: the damaged and the lagging voter start
+/// first, and the damage hits a record that the lagging one lacks.
+pub(in crate::kill_loop) fn round(faults: &mut Injector<Loop>, round: u32, of: u32) -> Checked {
+    let start = Instant::now();
+    let leader = faults.cluster.wait_for_leader()?;
+    let mut order = faults.random.shuffled(faults.cluster.ids());
+    if order[0] == leader {
+        order.swap(0, 1);
+    }
+    let [lagging, victim, intact] = [order[0], order[1], order[2]];
+    faults.cluster.kill(&[lagging])?;
+    let missed = faults.cluster.wait_for_records(100)?;
+    faults.cluster.wait_for_records(100)?;
+    faults.cluster.kill(&[victim, intact])?;
+    faults.cluster.check_disks()?;
 
-        let mut damage = Damage::RecordAt(missed);
-        if round > 1 {
-            damage = self.next_damage();
-            self.shuffle(&mut order);
-        }
-        let damage = damage.apply(&self.cluster.node(IDS[victim])?.log_dir(), &mut self.random)?;
-        self.corruption.victim = Some(victim);
-        self.corruption.reports.clear();
+    let mut damage = Damage::RecordAt(missed);
+    if round > 1 {
+        damage = faults.next_damage()?;
+        order = faults.random.shuffled(order);
+    }
+    let damage = faults.cluster.damage(victim, damage, &mut faults.random)?;
+    let is_waiting = faults.cluster.restart_with_damage(&order, victim, damage)?;
+
+    let Loop { corruption, figures, .. } = faults.cluster;
+    let is_repaired = !corruption.reports.is_empty();
+    figures.rounds = round;
+    figures.repairs += u32::from(is_repaired);
+    figures.diagnoses += u32::from(is_waiting);
+    println!(
+        "kill-loop: round {round}/{of}: {damage:?} on node {victim}, node {lagging} lags, \
+         start order {order:?}, repair={is_repaired} waited={is_waiting}, {:.1} s",
+        start.elapsed().as_secs_f64(),
+    );
+    Ok(())
+}
+
+impl Loop {
+    /// Starts two voters and then the third, and waits for the repair. Returns whether the victim
+    /// had to wait for the third voter.
+    fn restart_with_damage(&mut self, order: &[i32], victim: i32, damage: Damage) -> Checked<bool> {
+        self.corruption = Corruption { victim: Some(victim), reports: Vec::new() };
         self.last_acknowledged = None;
         let last_leader = self.history.latest_leader();
         self.start_node(order[0], true)?;
@@ -85,37 +100,14 @@ impl Loop {
         }
         let is_waiting = !self.corruption.reports.is_empty();
         if is_waiting {
-            self.pause(ELECTION_MS, ELECTION_MS)?;
+            self.wait(ELECTION)?;
             if self.history.latest_leader() != last_leader {
                 return found("voted-under-repair", format!("{damage:?}: a leader was elected"));
             }
         }
         self.start_node(order[2], true)?;
         self.wait_for_progress()?;
-        self.wait_until_healed(victim, damage)?;
-
-        let is_repaired = !self.corruption.reports.is_empty();
-        self.figures.rounds = round;
-        self.figures.repairs += u32::from(is_repaired);
-        self.figures.diagnoses += u32::from(is_waiting);
-        println!(
-            "kill-loop: round {round}/{of}: {damage:?} on node {}, node {} lags, start order {:?}, \
-             repair={is_repaired} waited={is_waiting}, {:.1} s",
-            IDS[victim],
-            IDS[lagging],
-            order.map(|node| IDS[node]),
-            start.elapsed().as_secs_f64(),
-        );
-        Ok(())
-    }
-
-    fn next_damage(&mut self) -> Damage {
-        if self.corruption.unused.is_empty() {
-            let mut kinds: Vec<usize> = (0..Damage::ALL.len()).collect();
-            self.shuffle(&mut kinds);
-            self.corruption.unused = kinds;
-        }
-        Damage::ALL[self.corruption.unused.pop().unwrap_or_default()]
+        self.wait_until_healed(victim, damage).map(|()| is_waiting)
     }
 
     /// Waits for more acknowledged records, and returns the offset of the last.
@@ -128,8 +120,8 @@ impl Loop {
     }
 
     /// Waits until every voter has caught up and the victim is not under repair.
-    fn wait_until_healed(&mut self, victim: usize, damage: Damage) -> Checked {
-        let marker = self.cluster.node(IDS[victim])?.log_dir().join(MARKER_FILE);
+    fn wait_until_healed(&mut self, victim: i32, damage: Damage) -> Checked {
+        let marker = self.cluster.node(victim)?.log_dir().join(MARKER_FILE);
         let offset = self.wait_for_records(1)?;
         let deadline = Instant::now() + PROGRESS_BOUND;
         loop {
@@ -143,7 +135,7 @@ impl Loop {
                 let report = self.corruption.reports.last();
                 return found("repair", format!("{damage:?}: logs end at {ends:?}; {report:?}"));
             }
-            self.listen(Duration::from_millis(30), |_| false)?;
+            self.wait(Duration::from_millis(30))?;
         }
     }
 }
