@@ -11,13 +11,9 @@ mod dist;
 mod duration;
 mod fix;
 mod fuzz;
-mod go;
 mod histories;
 mod kafka;
 mod kafka_tests;
-mod kill_loop;
-mod kv;
-mod linearizability;
 mod macos;
 mod manual;
 mod oracle;
@@ -28,8 +24,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use quorate_system_tests::{
-    Group, binary, case, confine, damage, demo, faults, licenses, load, markdown, network, planted,
-    random, scratch, secure, step,
+    Group, binary, case, confine, demo, go, kill_loop, kv, licenses, linearizability, load,
+    markdown, planted, scratch, secure, step,
 };
 
 /// The load generator decodes millions of records.

@@ -10,11 +10,11 @@ use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame as _};
 use redis_protocol::resp2::{decode::decode, encode::encode};
 
 /// One connection. After an error it must be dropped, because a late response may still arrive.
-pub(crate) struct Client(TcpStream);
+pub struct Client(TcpStream);
 
 impl Client {
     /// Connects, with `timeout` for this and for each later response.
-    pub(crate) fn connect(address: SocketAddr, timeout: Duration) -> Result<Client> {
+    pub fn connect(address: SocketAddr, timeout: Duration) -> Result<Client> {
         let stream = TcpStream::connect_timeout(&address, timeout)
             .with_context(|| format!("cannot connect to {address}"))?;
         stream.set_nodelay(true)?;
@@ -23,7 +23,7 @@ impl Client {
     }
 
     /// Sends a command whose arguments are separated by spaces.
-    pub(crate) fn call(&mut self, command: &str) -> Result<OwnedFrame> {
+    pub fn call(&mut self, command: &str) -> Result<OwnedFrame> {
         let words = command.split(' ').map(|word| OwnedFrame::BulkString(word.into()));
         let request = OwnedFrame::Array(words.collect());
         let mut bytes = vec![0; request.encode_len(false)];
@@ -42,7 +42,7 @@ impl Client {
     }
 
     /// Sends a command that must return OK.
-    pub(crate) fn ok(&mut self, command: &str) -> Result<()> {
+    pub fn ok(&mut self, command: &str) -> Result<()> {
         match self.call(command).with_context(|| command.to_owned())? {
             OwnedFrame::SimpleString(text) if text == b"OK" => Ok(()),
             other => bail!("{command} returned {other:?}"),
@@ -50,7 +50,7 @@ impl Client {
     }
 
     /// Returns the node's own view of the cluster.
-    pub(crate) fn status(&mut self) -> Result<Status> {
+    pub fn status(&mut self) -> Result<Status> {
         let response = self.call("INFO")?;
         let text = response.as_str().with_context(|| format!("INFO returned {response:?}"))?;
         let fields: BTreeMap<_, _> = text.lines().filter_map(|line| line.split_once(':')).collect();
@@ -68,8 +68,8 @@ impl Client {
 
 /// Part of the response to INFO.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Status {
-    pub(crate) leader: Option<u8>,
-    pub(crate) epoch: u32,
-    pub(crate) voters: Vec<u8>,
+pub struct Status {
+    pub leader: Option<u8>,
+    pub epoch: u32,
+    pub voters: Vec<u8>,
 }

@@ -14,21 +14,21 @@ use anyhow::{Context, Result, bail};
 
 /// Where a record was appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub struct Place {
     pub(super) offset: i64,
-    pub(crate) epoch: i32,
+    pub epoch: i32,
 }
 
 /// What became of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub enum Outcome {
     Acknowledged(Place),
     Unknown(Place),
     NotAppended,
 }
 
 /// Reads a line of stdout: a record's id, and what became of it.
-pub(crate) fn outcome(line: &str) -> Result<(Id, Outcome)> {
+pub fn outcome(line: &str) -> Result<(Id, Outcome)> {
     let words: Vec<&str> = line.split_ascii_whitespace().collect();
     let &[kind, id, ref rest @ ..] = words.as_slice() else { bail!("{line:?} is too short") };
     let id = parse_id(id.as_bytes()).with_context(|| format!("{line:?} has no id"))?;
@@ -52,7 +52,7 @@ pub(super) const ID_LEN: usize = 32;
 
 /// Names a record, once and for all.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Id(pub(super) u128);
+pub struct Id(pub(super) u128);
 
 impl fmt::Display for Id {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -10,11 +10,11 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use quorate_testkit::{Process, stdout_of};
 
-pub(crate) use self::client::{Client, Status};
+pub use self::client::{Client, Status};
 use crate::step::{cargo, step, succeed, target};
 
 /// Builds `kv` with a cargo profile.
-pub(crate) fn build(check: &str, profile: &str) -> Result<PathBuf> {
+pub fn build(check: &str, profile: &str) -> Result<PathBuf> {
     step(check, "build kv", || {
         succeed(cargo().args(["build", "--locked", "--package", "kv", "--profile", profile]))?;
         Ok(String::new())
@@ -24,14 +24,14 @@ pub(crate) fn build(check: &str, profile: &str) -> Result<PathBuf> {
 
 /// A node's id and addresses.
 #[derive(Clone, Copy)]
-pub(crate) struct Member {
-    pub(crate) id: u8,
-    pub(crate) raft: SocketAddr,
-    pub(crate) client: SocketAddr,
+pub struct Member {
+    pub id: u8,
+    pub raft: SocketAddr,
+    pub client: SocketAddr,
 }
 
 /// The formatted directories of a cluster.
-pub(crate) struct Layout {
+pub struct Layout {
     binary: PathBuf,
     dir: PathBuf,
     members: Vec<Member>,
@@ -39,7 +39,7 @@ pub(crate) struct Layout {
 
 impl Layout {
     /// Formats the first `voters` members as voters, and the rest as observers.
-    pub(crate) fn format(
+    pub fn format(
         binary: &Path,
         dir: &Path,
         members: Vec<Member>,
@@ -56,13 +56,13 @@ impl Layout {
     }
 
     /// Gives a stopped node an empty directory, with which it joins as an observer.
-    pub(crate) fn replace_disk(&self, id: u8) -> Result<()> {
+    pub fn replace_disk(&self, id: u8) -> Result<()> {
         fs::remove_dir_all(self.dir.join(format!("node{id}")))?;
         self.format_empty_disk(id)
     }
 
     /// Formats a node that has lost its directory, so that it joins as an observer.
-    pub(crate) fn format_empty_disk(&self, id: u8) -> Result<()> {
+    pub fn format_empty_disk(&self, id: u8) -> Result<()> {
         self.format_node(id, "--joining")
     }
 
@@ -73,17 +73,12 @@ impl Layout {
     }
 
     /// Changes the binary of the nodes that start from now on.
-    pub(crate) fn set_binary(&mut self, binary: &Path) {
+    pub fn set_binary(&mut self, binary: &Path) {
         binary.clone_into(&mut self.binary);
     }
 
     /// Starts a node. A `wrapper` is a command that runs its arguments.
-    pub(crate) fn start(
-        &self,
-        id: u8,
-        wrapper: Option<Command>,
-        flags: &[&str],
-    ) -> Result<Process> {
+    pub fn start(&self, id: u8, wrapper: Option<Command>, flags: &[&str]) -> Result<Process> {
         let member = self.members.iter().find(|member| member.id == id).context("no such node")?;
         let others = self.members.iter().filter(|other| other.id != id);
         let peers: Vec<_> = others.map(|other| other.raft.to_string()).collect();

@@ -1,8 +1,8 @@
 //! Checks that `examples/kv` is linearizable under faults.
 //!
 //! This process builds the programs, and runs a copy of itself in namespaces without a route to the
-//! outside. The copy creates the [`network`], injects [`faults`] while the [`clients`] record a
-//! [`history`] for each key, and leaves a summary. Porcupine then checks the histories.
+//! outside. The copy creates the [`network`], injects `faults` while the `clients` record a
+//! `history` for each key, and leaves a summary. Porcupine then checks the histories.
 
 mod clients;
 mod cluster;
@@ -46,7 +46,7 @@ const MIN_RATE: u64 = 30;
 
 /// Flags of `cargo xtask linearizability`.
 #[derive(Args)]
-pub(crate) struct Options {
+pub struct Options {
     #[command(flatten)]
     plan: Plan,
     /// The seed of the faults and the operations [default: from the clock].
@@ -101,7 +101,7 @@ struct Verdict {
     slowest_ms: u64,
 }
 
-pub(crate) fn run(options: &Options) -> Result<String> {
+pub fn run(options: &Options) -> Result<String> {
     if let (Some(dir), Some(binary), Some(seed)) =
         (&options.confined, &options.binary, options.seed)
     {

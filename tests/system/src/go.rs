@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use crate::step::{root, succeed, target};
 
 /// Builds every program of a module, given by its path in the checkout. Returns their directory.
-pub(crate) fn build(module: &str) -> Result<PathBuf> {
+pub fn build(module: &str) -> Result<PathBuf> {
     let dir = target().join("go").join(module);
     std::fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
     let mut build = Command::new(go()?);

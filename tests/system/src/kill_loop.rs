@@ -5,19 +5,19 @@
 //! whole does not count. With `--power-cut` the processes are a test build that keeps unsynced writes in
 //! memory, so that SIGKILL loses them.
 //!
-//! - [`rounds`]: what is killed when;
-//! - [`crate::damage`] and [`java`]: the disk faults of `--corrupt`, and its run with Apache Kafka;
-//! - [`output`]: the lines that the processes print;
-//! - [`history`] and [`elections`]: what was promised, checked as it comes in and after each kill;
-//! - [`disk`] and [`verdict`]: the logs and snapshots, and what must be in them;
-//! - [`plant`]: copies of the tree with a fault in it, which the loop has to find.
+//! - `rounds`: what is killed when;
+//! - [`crate::damage`] and `java`: the disk faults of `--corrupt`, and its run with Apache Kafka;
+//! - `output`: the lines that the processes print;
+//! - `history` and `elections`: what was promised, checked as it comes in and after each kill;
+//! - `disk` and `verdict`: the logs and snapshots, and what must be in them;
+//! - `plant`: copies of the tree with a fault in it, which the loop has to find.
 
 mod disk;
 mod elections;
 mod failure;
 mod history;
 mod java;
-pub(crate) mod lines;
+pub mod lines;
 mod output;
 mod plant;
 mod rounds;
@@ -40,7 +40,7 @@ use rounds::{Figures, Loop, NODES};
 
 /// Flags of `cargo xtask kill-loop`.
 #[derive(Args)]
-pub(crate) struct Options {
+pub struct Options {
     /// The number of rounds.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
@@ -81,7 +81,7 @@ pub(crate) struct Options {
 
 impl Options {
     /// The check's name in its last line.
-    pub(crate) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         let name = match self.plant {
             Some(plant) => format!("kill-loop plant {plant}"),
             None if self.power_cut => "kill-loop power-cut".to_owned(),
@@ -109,7 +109,7 @@ const SMALL_SNAPSHOTS: &str = "internal.metadata.log.segment.bytes=32768\n\
                                controller.quorum.fetch.snapshot.max.bytes=16384\n";
 
 /// Builds, runs the rounds, judges, and cleans up if all is well.
-pub(crate) fn run(options: &Options) -> Result<String> {
+pub fn run(options: &Options) -> Result<String> {
     let binary = match options.plant {
         Some(plant) => plant::build(plant)?,
         None if options.power_cut => binary::power_cut("kill-loop")?,
