@@ -3,7 +3,6 @@
 //! [`floor`], [`quorate`] and [`kafka`] each measure one system once, from empty directories. The
 //! systems alternate within a round, and each runs alone.
 
-mod ceiling;
 mod floor;
 pub(super) mod generator;
 mod kafka;
@@ -11,15 +10,14 @@ mod plan;
 mod quorate;
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use quorate_testkit::Release;
 
-use self::generator::{LeadershipLost, Window};
+use self::generator::Window;
 use self::plan::{Load, Plan, Who};
-use super::harness::{self, KAFKA, Output, Report, Sample, machine};
+use super::harness::{self, KAFKA, Output, Sample, machine};
 use crate::binary;
 
 /// Flags of `cargo xtask bench commit`.
@@ -58,12 +56,6 @@ pub(crate) struct Options {
     /// The duration of a Kafka run, in seconds. Its metrics cover more than the last minute.
     #[arg(long, value_name = "SECONDS", default_value_t = 95, value_parser = clap::value_parser!(u64).range(35..=3600))]
     kafka_seconds: u64,
-    /// Search for the highest rate with p99 below 50 ms, even if Kafka is not measured.
-    #[arg(long, conflicts_with = "no_ceiling")]
-    ceiling: bool,
-    /// Skip the search for the highest rate.
-    #[arg(long)]
-    no_ceiling: bool,
     /// Measures this `quorate` instead of building it.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
@@ -86,16 +78,10 @@ const CPU: &str = "CPU µs/commit";
 const MEMORY: &str = "MiB";
 const FAILED: &str = "Failed";
 
-/// How long the highest rate of the short trials must hold.
-const HOLD: Duration = Duration::from_secs(30);
-
 /// Measures, and prints the tables.
 pub(crate) fn run(options: &Options) -> Result<String> {
     let plan = Plan::new(options)?;
-    let has = |all: &[Who]| {
-        let mut measured = plan.rows.iter().map(|row| &row.who).chain(&plan.ceilings);
-        measured.any(|who| all.contains(who))
-    };
+    let has = |all: &[Who]| plan.rows.iter().any(|row| all.contains(&row.who));
     let kafka = has(&[Who::Kafka, Who::KafkaNoLinger]).then(|| Release::installed(KAFKA));
     let kafka = kafka.transpose()?;
     let floors = [Who::Floor, Who::FloorPreallocated, Who::FloorFilled];
@@ -115,7 +101,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
             for row in rows.iter().filter(|row| round <= row.rounds) {
                 let (who, load) = (row.who, row.load);
                 let sample = report.in_dir(|dir| {
-                    let sample = bench.once(who, load, bench.plan.length(who), dir)?;
+                    let sample = bench.once(who, load, dir)?;
                     check(&sample, load).map(|()| sample)
                 });
                 let sample = sample.with_context(|| format!("{load}, {}", who.name()))?;
@@ -124,7 +110,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
             }
         }
         plan::judge(report);
-        bench.plan.ceilings.iter().try_for_each(|&who| bench.ceiling(report, who))
+        Ok(())
     })
 }
 
@@ -146,44 +132,9 @@ struct Bench {
 }
 
 impl Bench {
-    /// Finds the highest rate that a system keeps up with.
-    fn ceiling(&self, report: &mut Report, who: Who) -> Result<()> {
-        let trial = self.plan.length(who);
-        // Kafka's metrics look back so far that every trial is long.
-        let (first, hold) = (if who == Who::Quorate { 200_000 } else { 20_000 }, HOLD.max(trial));
-        let keeps_up = |rate, length| {
-            report.in_dir(|dir| {
-                let disk = rustix::fs::statvfs(dir)?;
-                let needed = ceiling::disk_bytes(rate, &Window { length, ..self.plan.window });
-                if needed > disk.f_bavail as f64 * disk.f_frsize as f64 {
-                    println!("{CHECK}: the disk has no room for {}", Load::Open(rate));
-                    return Ok(false);
-                }
-                let holds = match self.once(who, Load::Open(rate), length, dir) {
-                    Err(error) if error.is::<LeadershipLost>() => false,
-                    sample => ceiling::keeps_up(rate, &sample?),
-                };
-                let outcome = if holds { "sustains" } else { "does not sustain" };
-                println!("{CHECK}: {} {outcome} {} for {length:?}", who.name(), Load::Open(rate));
-                Ok(holds)
-            })
-        };
-        let found = ceiling::find(first, |rate| keeps_up(rate, trial))?;
-        let held =
-            if hold > trial { ceiling::hold(found, |it| keeps_up(it, hold))? } else { found };
-        let sample = Sample::default()
-            .label("System", who.name())
-            .with("Peak records/s", f64::from(found))
-            .with("Trial, s", trial.as_secs_f64())
-            .with("Sustained records/s", f64::from(held))
-            .with("Sustained for, s", hold.as_secs_f64());
-        report.add("Maximum rate", 1, sample);
-        Ok(())
-    }
-
-    fn once(&self, who: Who, load: Load, length: Duration, dir: &Path) -> Result<Sample> {
+    fn once(&self, who: Who, load: Load, dir: &Path) -> Result<Sample> {
         let batch = if who == Who::Unbatched { Some(1) } else { self.plan.window.batch };
-        let window = Window { length, batch, ..self.plan.window };
+        let window = Window { length: self.plan.length(who), batch, ..self.plan.window };
         let (Load::Closed(number) | Load::Open(number)) = load;
         match who {
             Who::Floor | Who::FloorPreallocated | Who::FloorFilled => {

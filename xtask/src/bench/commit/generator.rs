@@ -1,10 +1,11 @@
 //! What a load generator prints: `begins` and `ends` around the window, and then its report, a line of JSON.
 
+use std::process::Command;
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use quorate_testkit::{Process, ProcessCluster, usage};
+use quorate_testkit::{Node, Process, ProcessCluster, usage};
 use serde_json::Value;
 
 use crate::bench::harness::mib;
@@ -18,18 +19,6 @@ pub(in crate::bench) struct Window {
     pub(in crate::bench) warm_up: Duration,
     pub(in crate::bench) length: Duration,
 }
-
-/// The node that measured is no longer the leader.
-#[derive(Debug)]
-pub(super) struct LeadershipLost;
-
-impl std::fmt::Display for LeadershipLost {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(LOST)
-    }
-}
-
-impl std::error::Error for LeadershipLost {}
 
 /// The combined resource usage of several processes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -66,12 +55,6 @@ pub(in crate::bench) fn failed(report: &Value) -> Result<f64> {
 /// How long an election may take, or what the load leaves to be done.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The window begins.
-const BEGINS: &str = "begins";
-
-/// Why a workload ends early when its node stops leading.
-const LOST: &str = "leadership was lost";
-
 /// The output of a system's load generators. Several may print, but only one measures.
 ///
 /// The methods call `check` while they wait. It must fail if a process has exited.
@@ -89,55 +72,46 @@ pub(in crate::bench) struct Report {
 }
 
 impl Generators {
-    /// Starts all nodes of a cluster whose nodes have a workload.
-    pub(in crate::bench) fn start(cluster: &mut ProcessCluster) -> Result<Generators> {
+    /// Starts all nodes of a cluster, each with a command that generates load while it leads.
+    pub(super) fn start(
+        cluster: &mut ProcessCluster,
+        command: impl Fn(&Node) -> Command,
+    ) -> Result<Generators> {
         let (sender, lines) = mpsc::channel();
         let mut pids = Vec::new();
         for id in (1..).take(cluster.nodes().count()) {
-            let process = cluster.node_mut(id)?.start_with(Process::start_piped)?;
+            let node = cluster.node_mut(id)?;
+            let mut command = command(node);
+            let process =
+                node.start_with(|name, _, log| Process::start_piped(name, &mut command, log))?;
             process.forward_stdout(sender.clone())?;
             pids.push(process.id());
         }
         Ok(Generators { lines, pids })
     }
 
-    /// Waits for the window and its report. The error is [`LeadershipLost`] if the leader changes.
+    /// Waits for the window and its report. Fails if the leader changes.
     pub(in crate::bench) fn measure(
         &self,
         window: &Window,
         mut check: impl FnMut() -> Result<()>,
     ) -> Result<Report> {
-        self.wait_for(BEGINS, window.warm_up, &mut check)?;
-        let before = Used::of(&self.pids)?;
-        self.wait_for("ends", window.length, &mut check)?;
-        let after = Used::of(&self.pids)?;
-        Ok(Report { report: self.report(check)?, before, after })
-    }
-
-    /// Waits for a line that is due after this time.
-    pub(in crate::bench) fn wait_for(
-        &self,
-        wanted: &str,
-        due: Duration,
-        check: impl FnMut() -> Result<()>,
-    ) -> Result<()> {
-        match self.next(due, check)? {
-            line if line == wanted => Ok(()),
-            line if line == BEGINS => Err(LeadershipLost.into()),
-            line => bail!("the load generator says {line:?} instead of {wanted:?}"),
-        }
-    }
-
-    /// Waits for the report, which must cover the whole window.
-    pub(in crate::bench) fn report(&self, check: impl FnMut() -> Result<()>) -> Result<Value> {
+        let mut used_at = |expected: &str, due| {
+            let line = self.next(due, &mut check)?;
+            // A new leader prints `begins` again.
+            ensure!(
+                line == expected,
+                "the load generator printed {line:?} instead of {expected:?}"
+            );
+            Used::of(&self.pids)
+        };
+        let (before, after) = (used_at("begins", window.warm_up)?, used_at("ends", window.length)?);
         let line = self.next(Duration::ZERO, check)?;
-        ensure!(line != BEGINS, LeadershipLost);
-        let report: Value =
-            serde_json::from_str(&line).with_context(|| format!("this is no report: {line:?}"))?;
+        let report: Value = serde_json::from_str(&line)
+            .with_context(|| format!("the load generator printed {line:?} instead of a report"))?;
         match report["ended_early"].as_str() {
-            None => Ok(report),
-            Some(LOST) => Err(LeadershipLost.into()),
-            Some(why) => bail!("the measurement ended early: {why}"),
+            None => Ok(Report { report, before, after }),
+            Some(reason) => bail!("the measurement ended early: {reason}"),
         }
     }
 
@@ -174,23 +148,18 @@ mod tests {
     fn a_report_follows_its_window() {
         let read = measured(&["begins", "ends", r#"{"puts": 3}"#]).expect("a report");
         assert_eq!(read.report["puts"], 3);
-        let error = measured(&["begins", "Hello"]).err().expect("no window");
-        assert!(!error.is::<LeadershipLost>() && error.to_string().contains("Hello"), "{error}");
     }
 
     #[test]
-    fn a_second_window_says_that_leadership_was_lost() {
-        for lines in [&["begins", "begins"][..], &["begins", "ends", "begins"]] {
-            let error = measured(lines).err().expect("lost");
-            assert!(error.is::<LeadershipLost>(), "{error}");
+    fn an_interrupted_window_is_an_error() {
+        for (lines, expected) in [
+            (&["begins", "Hello"][..], "Hello"),
+            (&["begins", "begins"], "instead of \"ends\""),
+            (&["begins", "ends", "begins"], "instead of a report"),
+            (&["begins", "ends", r#"{"ended_early": "leadership was lost"}"#], "was lost"),
+        ] {
+            let error = measured(lines).err().expect(expected);
+            assert!(error.to_string().contains(expected), "{error}");
         }
-    }
-
-    #[test]
-    fn a_report_of_an_early_end_is_an_error() {
-        let early = |report| measured(&["begins", "ends", report]).err().expect("early");
-        assert!(early(r#"{"ended_early": "leadership was lost"}"#).is::<LeadershipLost>());
-        let error = early(r#"{"ended_early": "the node has stopped"}"#);
-        assert!(!error.is::<LeadershipLost>() && error.to_string().contains("stopped"), "{error}");
     }
 }

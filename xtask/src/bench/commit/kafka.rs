@@ -5,11 +5,10 @@
 //! of them is what the JVM did while it warmed up forgotten.
 
 use std::path::Path;
-use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use quorate_testkit::{NodeSpec, Process, ProcessCluster, Release};
+use quorate_testkit::{NodeSpec, ProcessCluster, Release};
 
 use super::generator::{Generators, Used, Window};
 use super::quorate::NODES;
@@ -39,20 +38,15 @@ pub(super) fn measure(
     let builder = ProcessCluster::builder(Path::new(""), dir).properties(properties);
     let builder = builder.controllers(vec![NodeSpec::java(release); NODES]);
     let mut cluster = builder.static_voters(true).unformatted()?;
-    let (sender, lines) = mpsc::channel();
-    let mut generators = Generators { lines, pids: Vec::new() };
-    for id in (1..).take(NODES) {
-        let node = cluster.node_mut(id)?;
+    let generators = Generators::start(&mut cluster, |node| {
+        let id = node.id;
         let mut server = release.server(CLASS);
         server.arg("--config").arg(node.config());
         server.args(["--replica-directory-id", &format!("QuorateDirOfNode{id:03}AAA")]);
         server.args(["--throughput", &rate.to_string()]);
         server.args(["--record-size", &window.record_bytes.to_string()]);
-        let process =
-            node.start_with(|name, _, log| Process::start_piped(name, &mut server, log))?;
-        process.forward_stdout(sender.clone())?;
-        generators.pids.push(process.id());
-    }
+        server
+    })?;
     let mut read: Vec<(Instant, Used)> = Vec::new();
     loop {
         let line = generators.next(STARTUP, || cluster.check())?;

@@ -81,8 +81,6 @@ pub(super) struct Row {
 pub(super) struct Plan {
     /// In their order within a round, which keeps the two sides of a ratio close in time.
     pub(super) rows: Vec<Row>,
-    /// The systems whose highest rate is searched.
-    pub(super) ceilings: Vec<Who>,
     pub(super) window: Window,
     kafka_length: Duration,
 }
@@ -119,12 +117,8 @@ impl Plan {
             add(Who::KafkaNoLinger, load, kafka_rounds, has_kafka);
             add(Who::Kafka, load, kafka_rounds, has_kafka);
         }
-        let searches = !quick && (options.ceiling || (has_kafka && !options.no_ceiling));
-        let ceilings = [(Who::Quorate, Who::Quorate), (Who::Kafka, Who::KafkaNoLinger)];
-        let ceilings = ceilings.into_iter().filter(|(system, _)| searches && has(*system));
         Ok(Plan {
             rows,
-            ceilings: ceilings.map(|(_, who)| who).collect(),
             window: Window { record_bytes, batch, warm_up, length: Duration::from_secs(seconds) },
             kafka_length: Duration::from_secs(options.kafka_seconds),
         })
@@ -198,10 +192,10 @@ mod tests {
         };
         let open = [(Who::Quorate, 5), (Who::KafkaNoLinger, 1), (Who::Kafka, 1)];
         assert_eq!(rows("", Load::Open(100)), open);
-        assert_eq!(plan("").ceilings, [Who::Quorate, Who::KafkaNoLinger]);
-        let two = "--systems floor,quorate --rounds 2 --ceiling";
+        let two = "--systems floor,quorate --rounds 2";
         assert_eq!(rows(two, Load::Closed(64)), [(Who::Floor, 2), (Who::Quorate, 2)]);
-        assert_eq!((rows(two, Load::Open(100)), plan(two).ceilings), (vec![], vec![Who::Quorate]));
-        assert!(rows("--quick", Load::Open(100)).is_empty() && plan("--quick").ceilings.is_empty());
+        assert!(
+            rows(two, Load::Open(100)).is_empty() && rows("--quick", Load::Open(100)).is_empty()
+        );
     }
 }

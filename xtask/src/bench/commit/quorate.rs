@@ -28,7 +28,8 @@ pub(super) fn measure(
         true => pki::format(builder, dir, vec![spec; NODES])?.0,
         false => builder.controllers(vec![spec; NODES]).format()?,
     };
-    sample(&Generators::start(&mut cluster)?.measure(window, || cluster.check())?, load)
+    let generators = Generators::start(&mut cluster, |node| node.command())?;
+    sample(&generators.measure(window, || cluster.check())?, load)
 }
 
 fn spec(load: Load, window: &Window) -> String {
