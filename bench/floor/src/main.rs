@@ -1,296 +1,194 @@
 //! A model of the physical limit of pull replication, to measure beside in the same run.
 //!
-//! One leader and two followers as threads of one process: raw TCP on loopback, parked fetches, a log file each and
-//! fdatasync on all three, the leader's write in parallel with its followers', group commit, and N closed-loop clients
-//! that cost nothing. No protocol, no checks.
+//! One leader and two followers are threads of one process. They have raw TCP on loopback, parked
+//! fetches, group commit, and a preallocated log file each with fdatasync. The leader writes in
+//! parallel with its followers. The closed-loop clients cost nothing. There is no protocol.
 //!
-//! ```text
-//! floor DIR                                  three rounds of 1, 16, 64, 256, 1024 in flight, each with and without sync
-//! floor DIR CLIENTS RECORD-BYTES SECONDS SYNC     one row; SYNC is fdatasync, preallocate, fill or nosync
-//! ```
-//!
-//! It prints `mode,clients,rec,ops,ops_s,p50us,p90us,p99us,p999us,recs_per_batch`; the last one is records for each
-//! fdatasync of the leader.
+//! `floor DIR CLIENTS RECORD-BYTES SECONDS` prints a JSON array: the commits, the commits per
+//! second, p50, p99 and p99.9 in milliseconds, and the records for each fdatasync of the leader.
 
-use std::{
-    fs::{File, OpenOptions},
-    io::{Read, Write},
-    net::{TcpListener, TcpStream},
-    sync::{Arc, Condvar, Mutex},
-    time::{Duration, Instant},
-};
-struct S {
-    leo: u64,
-    durable: u64,
-    m: [u64; 2],
-    commit: u64,
-    buf: Vec<u8>,
-    base: u64,
-    inflight: Vec<(u64, u64, Instant)>,
-    permits: u64,
-    lat: Vec<(u64, u64)>,
-    stop: bool,
-}
-fn adv(s: &mut S) -> bool {
-    let mut v = [s.durable, s.m[0], s.m[1]];
-    v.sort_unstable();
-    let c = v[1];
-    if c > s.commit {
-        s.commit = c;
-        let now = Instant::now();
-        let mut i = 0;
-        while i < s.inflight.len() {
-            if s.inflight[i].0 <= c {
-                let (_, k, t) = s.inflight.remove(i);
-                s.permits += k;
-                s.lat.push(((now - t).as_nanos() as u64, k));
-            } else {
-                i += 1;
-            }
-        }
-        true
-    } else {
-        false
-    }
-}
+use std::fs::File;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
+use std::sync::{Condvar, Mutex};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rustix::fs::{fallocate, FallocateFlags};
+
 /// Quorate's default for `quorate.log.preallocate.bytes`.
 const PREALLOCATE_BYTES: u64 = 4 << 20;
 
-/// Extends a file of `len` bytes as Quorate extends a segment, if it is shorter than `needed`.
-fn preallocate(file: &File, len: &mut u64, needed: u64) {
-    if needed > *len {
-        let more = needed + PREALLOCATE_BYTES - *len;
-        rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), *len, more).unwrap();
-        *len += more;
+/// A log file. All offsets count bytes.
+struct Log {
+    file: File,
+    end: u64,
+    allocated: u64,
+}
+
+impl Log {
+    fn create(path: &Path) -> Log {
+        Log { file: File::create(path).unwrap(), end: 0, allocated: 0 }
+    }
+
+    /// Appends durably, and extends the file as Quorate extends a segment.
+    fn append(&mut self, bytes: &[u8]) {
+        self.end += bytes.len() as u64;
+        if self.end > self.allocated {
+            let more = self.end + PREALLOCATE_BYTES - self.allocated;
+            fallocate(&self.file, FallocateFlags::empty(), self.allocated, more).unwrap();
+            self.allocated += more;
+        }
+        self.file.write_all(bytes).unwrap();
+        self.file.sync_data().unwrap();
     }
 }
 
-/// Writes zeros after an append of `size` bytes that ends at `end`, as Quorate does.
-fn fill(file: &File, filled: &mut u64, size: usize, end: u64, len: u64) {
-    static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
-    if (1 << 10..=128 << 10).contains(&size) && end > *filled {
-        let zeros = &ZEROS[..(size * 8).min((len - end) as usize)];
-        std::os::unix::fs::FileExt::write_all_at(file, zeros, end).unwrap();
-        *filled = end + zeros.len() as u64;
+#[derive(Default)]
+struct State {
+    /// The durable log end of the leader, then of each follower.
+    durable: [u64; 3],
+    /// The part of the log from `base` to `end`, from which fetches are served.
+    tail: Vec<u8>,
+    base: u64,
+    end: u64,
+    /// The end, the number of records and the start time of each uncommitted batch.
+    in_flight: Vec<(u64, u64, Instant)>,
+    idle_clients: u64,
+    /// The latency and the number of records of each committed batch.
+    latencies: Vec<(Duration, u64)>,
+    is_stopped: bool,
+}
+
+impl State {
+    /// Notes a node's durable log end. Returns whether that commits a batch.
+    fn acknowledge(&mut self, node: usize, end: u64) -> bool {
+        self.durable[node] = end;
+        let mut ends = self.durable;
+        ends.sort_unstable();
+        let committed = self.in_flight.partition_point(|batch| batch.0 <= ends[1]);
+        for (_, records, start) in self.in_flight.drain(..committed) {
+            self.idle_clients += records;
+            self.latencies.push((start.elapsed(), records));
+        }
+        committed > 0
     }
 }
 
-fn run(n: u64, rec: usize, secs: u64, mode: &str, dir: &str) {
-    let (sync, fills) = (mode != "nosync", mode == "fill");
-    let preallocates = fills || mode == "preallocate";
-    let sh = Arc::new((
-        Mutex::new(S {
-            leo: 0,
-            durable: 0,
-            m: [0; 2],
-            commit: 0,
-            buf: vec![],
-            base: 0,
-            inflight: vec![],
-            permits: n,
-            lat: vec![],
-            stop: false,
-        }),
-        Condvar::new(),
-        Condvar::new(),
-    ));
-    let l = TcpListener::bind("127.0.0.1:0").unwrap();
-    let addr = l.local_addr().unwrap();
-    let mut hs = vec![];
-    for f in 0..2 {
-        let p = format!("{dir}/f{f}");
-        hs.push(std::thread::spawn(move || {
-            // follower
-            let mut s = TcpStream::connect(addr).unwrap();
-            s.set_nodelay(true).unwrap();
-            let mut file =
-                OpenOptions::new().create(true).write(true).truncate(true).open(p).unwrap();
-            let (mut off, mut file_len, mut filled) = (0u64, 0, 0);
-            loop {
-                if s.write_all(&off.to_le_bytes()).is_err() {
-                    break;
-                }
-                let mut h = [0u8; 4];
-                if s.read_exact(&mut h).is_err() {
-                    break;
-                }
-                let len = u32::from_le_bytes(h) as usize;
-                if len == 0 {
-                    break;
-                }
-                let mut b = vec![0u8; len];
-                s.read_exact(&mut b).unwrap();
-                if preallocates {
-                    preallocate(&file, &mut file_len, off + len as u64);
-                }
-                file.write_all(&b).unwrap();
-                if fills {
-                    fill(&file, &mut filled, len, off + len as u64, file_len);
-                }
-                if sync {
-                    file.sync_data().unwrap();
-                }
-                off += len as u64;
+#[derive(Default)]
+struct Leader {
+    state: Mutex<State>,
+    appended: Condvar,
+    committed: Condvar,
+}
+
+impl Leader {
+    /// Appends a record for every idle client until the deadline. Returns the number of batches.
+    fn lead(&self, mut log: Log, record_bytes: u64, deadline: Instant) -> u64 {
+        let mut batches = 0;
+        loop {
+            let mut state = self.state.lock().unwrap();
+            while state.idle_clients == 0 {
+                state = self.committed.wait(state).unwrap();
             }
-        }));
-    }
-    for f in 0..2 {
-        let (mut s, _) = l.accept().unwrap();
-        s.set_nodelay(true).unwrap();
-        let sh = sh.clone();
-        hs.push(std::thread::spawn(move || {
-            let (m, data, perm) = &*sh; // leader side of one follower
-            loop {
-                let mut o = [0u8; 8];
-                if s.read_exact(&mut o).is_err() {
-                    break;
-                }
-                let off = u64::from_le_bytes(o);
-                let out;
-                {
-                    let mut g = m.lock().unwrap();
-                    g.m[f] = off;
-                    if adv(&mut g) {
-                        perm.notify_one();
-                    }
-                    while g.leo <= off && !g.stop {
-                        g = data.wait(g).unwrap();
-                    }
-                    if g.leo <= off {
-                        let _ = s.write_all(&0u32.to_le_bytes());
-                        break;
-                    }
-                    let st = (off - g.base) as usize;
-                    let mut v = Vec::with_capacity(4 + g.buf.len() - st);
-                    v.extend_from_slice(&((g.buf.len() - st) as u32).to_le_bytes());
-                    v.extend_from_slice(&g.buf[st..]);
-                    out = v;
-                }
-                s.write_all(&out).unwrap();
+            if Instant::now() >= deadline {
+                state.is_stopped = true;
+                self.appended.notify_all();
+                return batches;
             }
-        }));
-    }
-    let (m, data, perm) = &*sh;
-    let mut file = OpenOptions::new()
-        .create(true)
-        .write(true)
-        .truncate(true)
-        .open(format!("{dir}/l"))
-        .unwrap();
-    let t0 = Instant::now();
-    let (mut batches, mut file_len, mut filled) = (0u64, 0, 0);
-    loop {
-        let chunk;
-        let end;
-        {
-            let mut g = m.lock().unwrap();
-            while g.permits == 0 {
-                g = perm.wait_timeout(g, Duration::from_millis(50)).unwrap().0;
-                if t0.elapsed().as_secs() >= secs {
-                    break;
-                }
+            let records = std::mem::take(&mut state.idle_clients);
+            let batch = vec![7; (records * record_bytes) as usize];
+            let end = state.end + batch.len() as u64;
+            state.end = end;
+            state.in_flight.push((end, records, Instant::now()));
+            if state.tail.len() > 4 << 20 {
+                let fetched = state.durable[1].min(state.durable[2]) - state.base;
+                state.tail.drain(..fetched as usize);
+                state.base += fetched;
             }
-            if t0.elapsed().as_secs() >= secs {
-                g.stop = true;
-                data.notify_all();
-                break;
-            }
-            let k = g.permits;
-            g.permits = 0;
-            chunk = vec![7u8; k as usize * rec];
-            g.leo += chunk.len() as u64;
-            end = g.leo;
-            g.inflight.push((end, k, Instant::now()));
-            let mn = g.m[0].min(g.m[1]);
-            if g.buf.len() > 4 << 20 {
-                let cut = (mn - g.base) as usize;
-                g.buf.drain(..cut);
-                g.base = mn;
-            }
-            g.buf.extend_from_slice(&chunk);
+            state.tail.extend_from_slice(&batch);
+            self.appended.notify_all();
+            drop(state);
+            log.append(&batch);
+            self.state.lock().unwrap().acknowledge(0, end);
             batches += 1;
-            data.notify_all();
         }
-        if preallocates {
-            preallocate(&file, &mut file_len, end);
-        }
-        file.write_all(&chunk).unwrap();
-        if fills {
-            fill(&file, &mut filled, chunk.len(), end, file_len);
-        }
-        if sync {
-            file.sync_data().unwrap();
-        }
-        let mut g = m.lock().unwrap();
-        g.durable = end;
-        adv(&mut g);
     }
-    for h in hs {
-        let _ = h.join();
-    }
-    let el = t0.elapsed().as_secs_f64();
-    let g = m.lock().unwrap();
-    let mut v = g.lat.clone();
-    v.sort_unstable();
-    let tot: u64 = v.iter().map(|x| x.1).sum();
-    let q = |p: f64| {
-        let mut a = 0;
-        for x in &v {
-            a += x.1;
-            if a as f64 >= tot as f64 * p {
-                return x.0 as f64 / 1e3;
+
+    /// Serves a follower. A request is an offset, and a response is a length and that many bytes.
+    fn serve(&self, node: usize, mut socket: TcpStream) {
+        socket.set_nodelay(true).unwrap();
+        let mut request = [0; 8];
+        while socket.read_exact(&mut request).is_ok() {
+            let offset = u64::from_le_bytes(request);
+            let mut state = self.state.lock().unwrap();
+            if state.acknowledge(node, offset) {
+                self.committed.notify_one();
             }
+            state =
+                self.appended.wait_while(state, |it| it.end <= offset && !it.is_stopped).unwrap();
+            if state.end <= offset {
+                return;
+            }
+            let bytes = &state.tail[(offset - state.base) as usize..];
+            let response = [&(bytes.len() as u32).to_le_bytes(), bytes].concat();
+            drop(state);
+            socket.write_all(&response).unwrap();
         }
-        0.0
-    };
-    println!(
-        "{mode},{n},{rec},{tot},{:.0},{:.0},{:.0},{:.0},{:.0},{:.1}",
-        tot as f64 / el,
-        q(0.5),
-        q(0.9),
-        q(0.99),
-        q(0.999),
-        tot as f64 / batches as f64
-    );
+    }
 }
 
-const HEADER: &str = "mode,clients,rec,ops,ops_s,p50us,p90us,p99us,p999us,recs_per_batch";
+/// Fetches and appends until the leader closes the connection.
+fn follow(mut log: Log, leader: SocketAddr) {
+    let mut socket = TcpStream::connect(leader).unwrap();
+    socket.set_nodelay(true).unwrap();
+    let mut length = [0; 4];
+    while socket.write_all(&log.end.to_le_bytes()).is_ok() && socket.read_exact(&mut length).is_ok()
+    {
+        let mut bytes = vec![0; u32::from_le_bytes(length) as usize];
+        socket.read_exact(&mut bytes).unwrap();
+        log.append(&bytes);
+    }
+}
 
 fn main() {
+    // A failed thread, for example on a full disk, would leave the others waiting.
+    std::panic::set_hook(Box::new(|panic| {
+        eprintln!("floor: {panic}");
+        std::process::exit(1)
+    }));
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let words: Vec<&str> = args.iter().map(String::as_str).collect();
-    match words[..] {
-        [] => rounds("./floor-data"),
-        [dir] => rounds(dir),
-        [dir, clients, rec, secs, mode @ ("fdatasync" | "preallocate" | "fill" | "nosync")] => {
-            let number = |text: &str| match text.parse::<u64>() {
-                Ok(number) if number > 0 => number,
-                _ => wrong(&format!("{text} is not a number above 0")),
-            };
-            let rec = number(rec) as usize;
-            std::fs::create_dir_all(dir).unwrap();
-            println!("{HEADER}");
-            run(number(clients), rec, number(secs), mode, dir);
+    let [dir, clients, record_bytes, seconds] = &args[..] else {
+        panic!("expected DIR CLIENTS RECORD-BYTES SECONDS");
+    };
+    let [clients, record_bytes, seconds] = [clients, record_bytes, seconds]
+        .map(|text| text.parse().ok().filter(|&it: &u64| it > 0).expect("a number above 0"));
+    let log = |node: usize| Log::create(&Path::new(dir).join(format!("log-{node}")));
+    let leader = &Leader::default();
+    leader.state.lock().unwrap().idle_clients = clients;
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (start, batches) = thread::scope(|scope| {
+        for node in [1, 2] {
+            let (log, address) = (log(node), listener.local_addr().unwrap());
+            scope.spawn(move || follow(log, address));
+            let (socket, _) = listener.accept().unwrap();
+            scope.spawn(move || leader.serve(node, socket));
         }
-        _ => {
-            wrong("give DIR, or DIR CLIENTS RECORD-BYTES SECONDS fdatasync|preallocate|fill|nosync")
-        }
-    }
-}
-
-fn rounds(dir: &str) {
-    std::fs::create_dir_all(dir).unwrap();
-    println!("{HEADER}");
-    for _ in 0..3 {
-        for n in [1u64, 16, 64, 256, 1024] {
-            for mode in ["fdatasync", "nosync"] {
-                run(n, 256, 3, mode, dir);
-            }
-        }
-    }
-}
-
-fn wrong(message: &str) -> ! {
-    eprintln!("floor: {message}");
-    std::process::exit(2)
+        let (log, start) = (log(0), Instant::now());
+        (start, leader.lead(log, record_bytes, start + Duration::from_secs(seconds)))
+    });
+    let seconds = start.elapsed().as_secs_f64();
+    let latencies = &mut leader.state.lock().unwrap().latencies;
+    latencies.sort_unstable();
+    let commits = latencies.iter().map(|it| it.1).sum::<u64>() as f64;
+    let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|share| {
+        let mut seen = 0;
+        let batch = latencies.iter().find(|(_, records)| {
+            seen += records;
+            seen as f64 >= commits * share
+        });
+        batch.map_or(0.0, |(latency, _)| latency.as_secs_f64() * 1e3)
+    });
+    println!("{:?}", [commits, commits / seconds, p50, p99, p999, commits / batches as f64]);
 }

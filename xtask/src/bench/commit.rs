@@ -27,7 +27,7 @@ pub(crate) struct Options {
     #[arg(long)]
     quick: bool,
     /// What to measure.
-    #[arg(long, value_enum, value_name = "NAMES", value_delimiter = ',', default_values = ["floor", "floor-preallocated", "floor-filled", "quorate", "quorate-unbatched", "quorate-tls", "kafka"])]
+    #[arg(long, value_enum, value_name = "NAMES", value_delimiter = ',', default_values = ["floor", "quorate", "quorate-unbatched", "quorate-tls", "kafka"])]
     systems: Vec<Who>,
     /// The numbers of records in flight for the closed-loop runs.
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', default_values_t = [1, 16, 64, 256, 1024], value_parser = clap::value_parser!(u32).range(1..=100_000))]
@@ -84,8 +84,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     let has = |all: &[Who]| plan.rows.iter().any(|row| all.contains(&row.who));
     let kafka = has(&[Who::Kafka, Who::KafkaNoLinger]).then(|| Release::installed(KAFKA));
     let kafka = kafka.transpose()?;
-    let floors = [Who::Floor, Who::FloorPreallocated, Who::FloorFilled];
-    let floor = has(&floors).then(floor::build).transpose()?;
+    let floor = has(&[Who::Floor]).then(floor::build).transpose()?;
     let quorate = has(&[Who::Quorate, Who::Unbatched, Who::Tls])
         .then(|| {
             harness::binary(options.binary.as_ref(), || binary::measured(CHECK, options.quick))
@@ -137,13 +136,8 @@ impl Bench {
         let window = Window { length: self.plan.length(who), batch, ..self.plan.window };
         let (Load::Closed(number) | Load::Open(number)) = load;
         match who {
-            Who::Floor | Who::FloorPreallocated | Who::FloorFilled => {
-                let mode = match who {
-                    Who::Floor => "fdatasync",
-                    Who::FloorFilled => "fill",
-                    _ => "preallocate",
-                };
-                floor::measure(self.floor.as_ref().context("no floor")?, dir, number, mode, &window)
+            Who::Floor => {
+                floor::measure(self.floor.as_ref().context("no floor")?, dir, number, &window)
             }
             Who::Kafka | Who::KafkaNoLinger => {
                 let linger =

@@ -74,8 +74,7 @@ const SECTIONS: [Section; 9] = [
         ..WHOLE
     },
     Section {
-        command: "commit --systems floor-preallocated,floor-filled,quorate,quorate-unbatched,\
-            quorate-tls,kafka --inflight 1,64,256 --rates 100,20000",
+        command: "commit --inflight 1,64,256 --rates 100,20000",
         omitted: &["p99.9 ms", "Records/fsync", "MiB", "Failed", "p99"],
         medians: &["p50 ms", "p75 ms", "p99 ms", "CPU µs/commit"],
         ..WHOLE

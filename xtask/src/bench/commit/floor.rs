@@ -30,14 +30,13 @@ pub(super) fn measure(
     binary: &Path,
     dir: &Path,
     in_flight: u32,
-    mode: &str,
     window: &Window,
 ) -> Result<Sample> {
     let mut command = std::process::Command::new(binary);
     let seconds = window.length.as_secs().max(1);
-    command.arg(dir.join("files"));
+    command.arg(dir);
     command.args([in_flight, window.record_bytes].map(|number| number.to_string()));
-    command.args([&seconds.to_string(), mode]);
+    command.arg(seconds.to_string());
     let log = dir.join("floor.log");
     let mut process = Process::start_piped("floor", &mut command, &log)?;
     let lines = process.stdout_lines()?;
@@ -47,23 +46,20 @@ pub(super) fn measure(
         used = Used::of(&[process.id()]).unwrap_or(used);
         thread::sleep(LOOK_EVERY);
     }
-    let row = lines.iter().nth(1).context("the floor printed no row")?;
+    let row = lines.iter().next().context("the floor printed no row")?;
     parse(&row, used).with_context(|| format!("a row of the floor: {row:?}"))
 }
 
-/// `mode,clients,rec,ops,ops_s,p50us,p90us,p99us,p999us,recs_per_batch`.
+/// Reads the line that `bench/floor` prints.
 fn parse(row: &str, used: Used) -> Result<Sample> {
-    let fields: Vec<&str> = row.split(',').collect();
-    let field = |at: usize| -> Result<f64> {
-        Ok(fields.get(at).context("it is too short")?.parse::<f64>()?)
-    };
+    let [commits, rate, p50, p99, p999, per_fsync]: [f64; 6] = serde_json::from_str(row)?;
     Ok(Sample::default()
-        .with(RATE, field(4)?)
-        .with(P50, field(5)? / 1e3)
-        .with(P99, field(7)? / 1e3)
-        .with(P999, field(8)? / 1e3)
-        .with(PER_FSYNC, field(9)?)
-        .with(CPU, used.cpu_us_since(Used::default(), field(3)?))
+        .with(RATE, rate)
+        .with(P50, p50)
+        .with(P99, p99)
+        .with(P999, p999)
+        .with(PER_FSYNC, per_fsync)
+        .with(CPU, used.cpu_us_since(Used::default(), commits))
         .with(MEMORY, used.peak_mib)
         .with(FAILED, 0.0))
 }
@@ -74,10 +70,10 @@ mod tests {
 
     #[test]
     fn a_row_is_read() {
-        let row = "fdatasync,64,256,360512,180212,338,390,447,604,64.0";
+        let row = "[360512, 180212, 0.338, 0.447, 0.604, 64.0]";
         let sample = parse(row, Used::default()).expect("a row");
         let figures = [RATE, P50, P99, PER_FSYNC].map(|name| sample.get(name));
         assert_eq!(figures, [180_212.0, 0.338, 0.447, 64.0]);
-        assert!(parse("fdatasync,64", Used::default()).is_err());
+        assert!(parse("[360512, 180212]", Used::default()).is_err());
     }
 }

@@ -13,12 +13,8 @@ use crate::bench::harness::{Bound, Report, Sample, Target, number, ratios};
 /// A system in a table. Most have a name in `--systems`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Who {
-    /// A minimal model of replication, which gives a lower bound.
+    /// A minimal model of replication, with preallocated files: the physical limit.
     Floor,
-    /// The floor, with its files preallocated as Quorate's are.
-    FloorPreallocated,
-    /// The preallocated floor, which also writes zeros ahead as Quorate does.
-    FloorFilled,
     Quorate,
     /// Quorate with one call per record. It is skipped at 1 in flight.
     #[value(name = "quorate-unbatched")]
@@ -36,9 +32,7 @@ pub(super) enum Who {
 impl Who {
     pub(super) fn name(self) -> &'static str {
         match self {
-            Who::Floor => "floor",
-            Who::FloorPreallocated => "preallocated floor",
-            Who::FloorFilled => "zero-filled floor",
+            Who::Floor => "preallocated floor",
             Who::Quorate => "Quorate",
             Who::Unbatched => "Quorate, unbatched",
             Who::Tls => "Quorate, mutual TLS",
@@ -102,8 +96,6 @@ impl Plan {
         };
         for &count in in_flight {
             let load = Load::Closed(count);
-            add(Who::FloorFilled, load, rounds, has(Who::FloorFilled));
-            add(Who::FloorPreallocated, load, rounds, has(Who::FloorPreallocated));
             add(Who::Floor, load, rounds, has(Who::Floor));
             add(Who::Unbatched, load, rounds, has(Who::Unbatched) && count > 1);
             add(Who::Quorate, load, rounds, has(Who::Quorate));
@@ -134,7 +126,7 @@ impl Plan {
 /// Adds the ratios to the preallocated floor, and the targets whose two sides were measured.
 pub(super) fn judge(report: &mut Report) {
     use Bound::{AtLeast, AtMost};
-    use Who::{Baseline, FloorPreallocated, Quorate, Tls, Unbatched};
+    use Who::{Baseline, Floor, Quorate, Tls, Unbatched};
     let divide = |report: &Report, figure, load: Load, who: Who, over: Who| {
         let of = |who: Who| report.series(load.table(), &[&load.to_string(), who.name()], figure);
         ratios(&of(who), &of(over))
@@ -142,7 +134,7 @@ pub(super) fn judge(report: &mut Report) {
     for load in [1, 64, 256].map(Load::Closed) {
         for who in [Quorate, Unbatched] {
             let [rate, p50, p99] =
-                [RATE, P50, P99].map(|figure| divide(report, figure, load, who, FloorPreallocated));
+                [RATE, P50, P99].map(|figure| divide(report, figure, load, who, Floor));
             for (round, index) in (1..).zip(0..rate.len()) {
                 let sample = Sample::default().label("Load", load).label("System", who.name());
                 let sample = sample.with(RATE, rate[index]).with("p50", p50[index]);
