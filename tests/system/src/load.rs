@@ -2,7 +2,6 @@
 //! sockets. It tracks what it has asked for, and [`Load::verify`] compares that with the log.
 
 mod observer;
-mod view;
 mod watch;
 mod work;
 
@@ -23,9 +22,9 @@ use quorate_testkit::{FakeBroker, ProcessCluster, TIMEOUT, Task, wait_for};
 use quorate_wire::metadata::MetadataRecord;
 
 use self::observer::{Fetched, Observer};
-use self::view::View;
 pub use self::watch::Commits;
 pub(crate) use self::watch::Watch;
+use crate::interop::history::Image;
 use crate::size::raise_file_limit;
 
 /// The id of the first simulated broker. The others follow it.
@@ -45,7 +44,7 @@ pub struct Load {
     /// For each broker that fetches: its task, and the end of the fetched records.
     fetchers: BTreeMap<i32, (Option<Task>, Arc<AtomicI64>)>,
     observer: Observer,
-    view: View,
+    image: Image,
     /// The high watermark right after the latest work was acknowledged.
     committed: i64,
     /// The end of the last replayed batch that changes a partition.
@@ -86,7 +85,7 @@ impl Load {
             brokers: BTreeMap::new(),
             listeners: BTreeMap::new(),
             fetchers: BTreeMap::new(),
-            view: View::default(),
+            image: Image::default(),
             committed: 0,
             last_change: 0,
             names: 0,
@@ -137,6 +136,7 @@ impl Load {
     /// Has a broker fenced or shut down at its own request, and verifies the result.
     pub fn remove_broker(&mut self, id: i32, shut_down: bool) -> Result<Departure> {
         self.replay()?;
+        let isrs = self.image.isrs_with(id);
         let before = self.cluster.wait_for_leader(0)?;
         let mut leader = self.cluster.probe(before.leader)?;
         leader.describe()?;
@@ -154,7 +154,7 @@ impl Load {
             client::back_off(start);
             Ok(())
         });
-        let longest_wait = self.wait_for_removal(id, before.high_watermark, heartbeats)?;
+        let longest_wait = self.wait_for_removal(id, isrs, before.high_watermark, heartbeats)?;
         let elapsed = wait_for("the high watermark", TIMEOUT, || {
             Ok(watermarks.try_iter().find(|(_, end)| *end >= self.last_change).map(|it| it.0))
         })?;
@@ -166,12 +166,13 @@ impl Load {
     /// Also returns the longest that another broker waited for a heartbeat response meanwhile.
     pub fn kill_broker(&mut self, id: i32) -> Result<(Commits, Duration)> {
         self.verify()?;
+        let isrs = self.image.isrs_with(id);
         let watch = Watch::start(&mut self.cluster)?;
         let before = self.cluster.wait_for_leader(0)?.high_watermark;
         let (heartbeats, start) = (self.heartbeats_beside(id)?, Instant::now());
         self.silence(id)?;
         drop((self.brokers.remove(&id), self.listeners.remove(&id)));
-        let longest_wait = self.wait_for_removal(id, before, heartbeats)?;
+        let longest_wait = self.wait_for_removal(id, isrs, before, heartbeats)?;
         let commits = watch.finish(&mut self.cluster, start)?;
         self.verify().map(|_| (commits, longest_wait))
     }
@@ -182,23 +183,29 @@ impl Load {
         Ok(other.send_heartbeats(PROBE_PAUSE))
     }
 
-    /// Waits until a removal that began at `offset` has left the broker in no ISR. Returns the
-    /// longest wait of the `heartbeats`.
-    fn wait_for_removal(&mut self, id: i32, offset: i64, heartbeats: Task) -> Result<Duration> {
+    /// Waits until a removal that began at `offset` has taken the broker out of its `isrs` ISRs.
+    /// Returns the longest wait of the `heartbeats`.
+    fn wait_for_removal(
+        &mut self,
+        id: i32,
+        isrs: usize,
+        offset: i64,
+        heartbeats: Task,
+    ) -> Result<Duration> {
         // Reading the log would take CPU time from the controller, so the log must first be still.
         wait_for("the changes of the ISRs", TIMEOUT, || {
             let before = self.committed;
             thread::sleep(Duration::from_millis(50));
             self.mark_committed()?;
             let records = usize::try_from(self.committed - offset)?;
-            Ok((self.committed == before && records > self.view.isrs_with(id)).then_some(()))
+            Ok((self.committed == before && records > isrs).then_some(()))
         })?;
         let longest_wait = Task::stop_all([heartbeats])?;
         self.absent = Some(id);
         wait_for(&format!("broker {id} to leave all ISRs"), TIMEOUT, || {
             self.mark_committed()?;
             self.replay()?;
-            Ok((self.view.isrs_with(id) == 0).then_some(longest_wait))
+            Ok((self.image.isrs_with(id) == 0).then_some(longest_wait))
         })
     }
 
@@ -236,37 +243,42 @@ impl Load {
         self.brokers.values_mut().map(FakeBroker::heartbeats).try_for_each(Task::check)?;
         self.fetchers.values_mut().try_for_each(|(task, _)| Task::check(task))?;
         self.check_epoch()?;
-        let acls = self.view.acls;
+        let acls = self.image.acls;
         ensure!(acls == self.acls, "the log has {acls} ACLs, expected {}", self.acls);
-        self.view.check(self.partitions, self.absent)
+        self.image.take_fencings(self.absent)?;
+        self.image.check_partitions(self.partitions, self.absent)
     }
 
     /// Verifies the state that a new broker would get: the latest snapshot and the log after it.
     pub fn verify_from_start(&mut self) -> Result<()> {
-        (self.observer, self.view) = (Observer::new(self.client.fork(), VERIFIER), View::default());
+        (self.observer, self.image) =
+            (Observer::new(self.client.fork(), VERIFIER), Image::default());
         self.replay()?;
         // These were checked when they were new.
-        self.view.fencings.clear();
+        self.image.fencings.clear();
         self.verify().map(drop)
     }
 
     fn replay(&mut self) -> Result<()> {
-        let Load { observer, view, committed, last_change, .. } = self;
+        let Load { observer, image, committed, last_change, .. } = self;
         let mut progress = (observer.offset, Instant::now());
         while observer.offset < *committed {
             observer.poll(*committed, &mut |fetched| match fetched {
                 Fetched::Snapshot => {
-                    view.clear();
+                    image.fencings = std::mem::take(image).fencings;
                     // The snapshot may cover changes.
                     *last_change = *committed;
                     Ok(())
                 }
-                Fetched::Batch(batch) => decode(&batch)?.into_iter().try_for_each(|(record, _)| {
-                    if matches!(record, MetadataRecord::PartitionChange(_)) {
-                        *last_change = batch.end_offset();
+                Fetched::Batch(batch) => {
+                    for (offset, (record, _)) in (batch.base_offset()..).zip(decode(&batch)?) {
+                        if matches!(record, MetadataRecord::PartitionChange(_)) {
+                            *last_change = batch.end_offset();
+                        }
+                        image.replay(offset, record)?;
                     }
-                    view.apply(record)
-                }),
+                    Ok(())
+                }
             })?;
             if observer.offset > progress.0 {
                 progress = (observer.offset, Instant::now());

@@ -11,7 +11,7 @@ use quorate_wire::batch::Batch;
 use quorate_wire::metadata::MetadataRecord;
 
 use super::observer::{Fetched, Observer};
-use super::view::NO_LEADER_CHANGE;
+use crate::interop::history::NO_LEADER_CHANGE;
 
 /// The replica id with which a watch fetches.
 const WATCHER: i32 = 9;

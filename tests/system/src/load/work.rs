@@ -198,19 +198,16 @@ impl Load {
             ..Default::default()
         };
         let mut by_leader = BTreeMap::<_, Vec<_>>::new();
-        for (topic_id, partitions) in &self.view.topics {
-            for (partition_index, partition) in (0..).zip(partitions) {
-                if partition.replicas.contains(&returned) {
-                    let entry = AlterPartitionRequestPartition {
-                        partition_index,
-                        leader_epoch: partition.leader_epoch,
-                        partition_epoch: partition.epoch,
-                        new_isr_with_epochs: partition.replicas.iter().map(member).collect(),
-                        ..Default::default()
-                    };
-                    by_leader.entry(partition.leader).or_default().push((*topic_id, entry));
-                }
-            }
+        for partition in self.image.partitions.values().filter(|it| it.replicas.contains(&returned))
+        {
+            let entry = AlterPartitionRequestPartition {
+                partition_index: partition.partition_id,
+                leader_epoch: partition.leader_epoch,
+                partition_epoch: partition.partition_epoch,
+                new_isr_with_epochs: partition.replicas.iter().map(member).collect(),
+                ..Default::default()
+            };
+            by_leader.entry(partition.leader).or_default().push((partition.topic_id, entry));
         }
         let mut requests = Vec::new();
         for (leader, entries) in &by_leader {
