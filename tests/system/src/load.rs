@@ -7,6 +7,7 @@ mod work;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, TcpListener};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::sync::mpsc::channel;
@@ -14,16 +15,18 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
+use clap::builder::RangedU64ValueParser;
 use quorate_admin::{Endpoint, block_on, create_snapshot};
 use quorate_rpc::create_snapshot::SnapshotOutcome::UnderWay;
 use quorate_testkit::client::{self, Client};
 use quorate_testkit::logs::{self, Log, Snapshot, decode};
-use quorate_testkit::{FakeBroker, ProcessCluster, TIMEOUT, Task, wait_for};
+use quorate_testkit::{FakeBroker, NodeSpec, ProcessCluster, TIMEOUT, Task, wait_for};
 use quorate_wire::metadata::MetadataRecord;
 
 use self::observer::{Fetched, Observer};
 pub use self::watch::Commits;
 pub(crate) use self::watch::Watch;
+use self::work::Topic;
 use crate::interop::history::Image;
 use crate::size::raise_file_limit;
 
@@ -33,6 +36,11 @@ pub const FIRST_BROKER: i32 = 11;
 const VERIFIER: i32 = 10;
 /// The pause between the heartbeats that measure how long another broker has to wait.
 const PROBE_PAUSE: Duration = Duration::from_millis(2);
+
+/// Parses a number of partitions, topics or brokers.
+pub fn count(least: u64) -> RangedU64ValueParser<usize> {
+    RangedU64ValueParser::new().range(least..=100_000_000)
+}
 
 /// Running controllers and their simulated brokers.
 pub struct Load {
@@ -53,7 +61,8 @@ pub struct Load {
     names: usize,
     // The expected state.
     epoch: i32,
-    partitions: usize,
+    /// The oldest comes first.
+    topics: Vec<Topic>,
     acls: usize,
     absent: Option<i32>,
 }
@@ -71,8 +80,17 @@ pub struct Departure {
 }
 
 impl Load {
-    /// Starts formatted controllers, and registers brokers that send heartbeats but do not fetch.
-    pub fn start(mut cluster: ProcessCluster, brokers: usize) -> Result<Load> {
+    /// Starts new controllers, and registers brokers that send heartbeats but do not fetch.
+    pub fn start(
+        binary: &Path,
+        dir: &Path,
+        controllers: &[NodeSpec],
+        brokers: usize,
+    ) -> Result<Load> {
+        // Formatting with Quorate gives Java the same features, and saves the start of a JVM.
+        let quorate = vec![NodeSpec::quorate(); controllers.len()];
+        let mut cluster = ProcessCluster::builder(binary, dir).controllers(quorate).format()?;
+        (1..).zip(controllers).try_for_each(|(id, spec)| cluster.replace(id, spec.clone()))?;
         // A broker has a listener and three connections.
         raise_file_limit()?;
         cluster.start_controllers()?;
@@ -90,7 +108,7 @@ impl Load {
             last_change: 0,
             names: 0,
             epoch,
-            partitions: 0,
+            topics: Vec::new(),
             acls: 0,
             absent: None,
         };
@@ -177,6 +195,20 @@ impl Load {
         self.verify().map(|_| (commits, longest_wait))
     }
 
+    /// Stops a broker's heartbeats, waits until its session has expired, and verifies the fencing.
+    /// Returns the longest response time of its heartbeats.
+    pub(crate) fn expire_broker(&mut self, id: i32) -> Result<Duration> {
+        self.catch_up()?;
+        let slowest = self.silence(id)?;
+        self.absent = Some(id);
+        wait_for(&format!("broker {id} to be fenced and in no ISR"), TIMEOUT, || {
+            thread::sleep(Duration::from_millis(500));
+            let image = self.catch_up()?;
+            Ok((image.broker(id)?.fenced && image.isrs_with(id) == 0).then_some(()))
+        })?;
+        self.verify().map(|_| slowest)
+    }
+
     /// Has another broker send frequent heartbeats.
     fn heartbeats_beside(&self, id: i32) -> Result<Task> {
         let (_, other) = self.brokers.iter().find(|it| *it.0 != id).context("no other broker")?;
@@ -203,9 +235,7 @@ impl Load {
         let longest_wait = Task::stop_all([heartbeats])?;
         self.absent = Some(id);
         wait_for(&format!("broker {id} to leave all ISRs"), TIMEOUT, || {
-            self.mark_committed()?;
-            self.replay()?;
-            Ok((self.image.isrs_with(id) == 0).then_some(longest_wait))
+            Ok((self.catch_up()?.isrs_with(id) == 0).then_some(longest_wait))
         })
     }
 
@@ -232,7 +262,7 @@ impl Load {
     }
 
     /// Stops a broker's heartbeats, like a crash. Returns their longest response time.
-    pub fn silence(&mut self, id: i32) -> Result<Duration> {
+    fn silence(&mut self, id: i32) -> Result<Duration> {
         Task::stop_all(self.broker(id)?.heartbeats().take())
     }
 
@@ -246,7 +276,14 @@ impl Load {
         let acls = self.image.acls;
         ensure!(acls == self.acls, "the log has {acls} ACLs, expected {}", self.acls);
         self.image.take_fencings(self.absent)?;
-        self.image.check_partitions(self.partitions, self.absent)
+        self.image.check_partitions(self.topics.iter().map(|(_, size)| size).sum(), self.absent)
+    }
+
+    /// Replays all that is committed now, and fails on a fenced live broker.
+    pub(crate) fn catch_up(&mut self) -> Result<&Image> {
+        self.mark_committed()?;
+        self.replay()?;
+        self.image.take_fencings(self.absent).map(|()| &self.image)
     }
 
     /// Verifies the state that a new broker would get: the latest snapshot and the log after it.
@@ -289,7 +326,7 @@ impl Load {
     }
 
     /// Fails if there was an election since the start or the last [`Load::first_write`].
-    pub fn check_epoch(&mut self) -> Result<()> {
+    pub(crate) fn check_epoch(&mut self) -> Result<()> {
         let (before, now) = (self.epoch, self.cluster.wait_for_leader(0)?.epoch);
         ensure!(now == before, "an election moved the epoch from {before} to {now}");
         Ok(())

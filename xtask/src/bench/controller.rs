@@ -5,15 +5,14 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use clap::builder::RangedU64ValueParser;
 use clap::{Args, ValueEnum};
-use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, Signal, stdout_of};
+use quorate_testkit::{NodeSpec, Release, Signal, stdout_of};
 
 use super::harness::{
     self, Bound, KAFKA, Output, Plot, Report, Sample, Target, best, machine, median, mib, number,
     ratios,
 };
-use crate::load::{FIRST_BROKER, Load};
+use crate::load::{FIRST_BROKER, Load, count};
 
 /// Flags of `cargo xtask bench controller`.
 #[derive(Args)]
@@ -49,11 +48,6 @@ pub(crate) struct Options {
     binary: Option<PathBuf>,
     #[command(flatten)]
     output: Output,
-}
-
-/// Parses a number of partitions, topics or brokers.
-pub(super) fn count(least: u64) -> RangedU64ValueParser<usize> {
-    RangedU64ValueParser::new().range(least..=100_000_000)
 }
 
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
@@ -202,27 +196,22 @@ impl Bench<'_> {
     }
 
     fn start(&self, system: System, dir: &Path, controllers: usize) -> Result<Load> {
-        // Formatting with Quorate gives both the same features, and saves the start of a JVM.
-        let builder = ProcessCluster::builder(&self.binary, dir).properties(PROPERTIES);
-        let quorate = NodeSpec::quorate().args(&["--log", "warn"]);
-        let mut cluster = builder.controllers(vec![quorate; controllers]).format()?;
-        if let Some(release) = self.release.as_ref().filter(|_| system != System::Quorate) {
-            let linger = if system == System::Java { 25 } else { 0 };
-            let linger = format!("controller.quorum.append.linger.ms={linger}");
-            for id in (1..).take(controllers) {
-                cluster.replace(id, NodeSpec::java(release).kafka_opts(JVM).properties(&linger))?;
+        let spec = match self.release.as_ref().filter(|_| system != System::Quorate) {
+            None => quorate(),
+            Some(release) => {
+                let linger = if system == System::Java { 25 } else { 0 };
+                let linger = format!("controller.quorum.append.linger.ms={linger}");
+                NodeSpec::java(release).kafka_opts(JVM).properties(PROPERTIES).properties(&linger)
             }
-        }
-        Load::start(cluster, 10)
+        };
+        Load::start(&self.binary, dir, &vec![spec; controllers], 10)
     }
 
     fn single(&self, system: System, dir: &Path, mut sample: Sample) -> Result<Sample> {
         let mut load = self.start(system, dir, 1)?;
-        warm_up(&mut load, self.partitions, self.options.per_topic)?;
-        let topics = load.plan(self.partitions, self.options.per_topic);
-        let created = load.create_over(&topics, self.options.in_flight)?;
+        let created =
+            load.fill_warm(self.partitions, self.options.per_topic, self.options.in_flight)?;
         sample = sample.with(CREATE, created.seconds).with("Its CPU time, s", created.cpu_seconds);
-        load.verify()?;
         if self.has(Row::Memory) {
             load.settle()?;
             sample = sample.with(RESIDENT, mib(load.cluster.usage(1)?.resident_kib));
@@ -243,11 +232,7 @@ impl Bench<'_> {
         load.settle()?;
         let peak_kib = load.cluster.usage(1)?.peak_kib;
         if self.has(Row::Restart) {
-            load.cluster.end(1, End::Kill)?;
-            let start = Instant::now();
-            load.cluster.start(1)?;
-            sample = sample.with(RESTART, load.first_write(start)?.as_secs_f64());
-            load.verify_state(&topics)?;
+            sample = sample.with(RESTART, load.restart()?.as_secs_f64());
         }
         // Java has no request for a snapshot. This comes last, so that it affects no other row.
         if self.has(Row::Memory) && system == System::Quorate {
@@ -264,8 +249,7 @@ impl Bench<'_> {
 
     fn failover(&self, system: System, dir: &Path, sample: Sample) -> Result<Sample> {
         let mut load = self.start(system, dir, 3)?;
-        let topics = load.plan(self.partitions, self.options.per_topic);
-        load.create(&topics)?;
+        load.fill(self.partitions, self.options.per_topic, 1)?;
         // Only the failover is measured here, so an election during the creation is accepted.
         load.first_write(Instant::now())?;
         load.cluster.wait_for_voters()?;
@@ -276,36 +260,26 @@ impl Bench<'_> {
         let start = Instant::now();
         process.signal(Signal::KILL)?;
         let elapsed = load.first_write(start)?;
-        load.verify_state(&topics)?;
+        load.verify_state()?;
         load.finish().map(|_| sample.with(FAILOVER, elapsed.as_secs_f64() * 1e3))
     }
 
     fn create_topics(&self, system: System, dir: &Path, sample: Sample) -> Result<Sample> {
         let mut load = self.start(system, dir, 1)?;
-        let warm_up = load.plan(self.topics / 2, 1);
-        load.create_with(&warm_up, 1, 64)?;
-        load.delete(&warm_up)?;
+        // Half as many topics warm the controller up.
+        load.fill_singly(self.topics / 2, 1, 64)?;
+        load.shrink_to(0)?;
         load.settle()?;
-        let topics = load.plan(self.topics, 1);
-        let (cost, count) = (load.create_with(&topics, 1, 64)?, self.topics as f64);
+        let (cost, count) = (load.fill_singly(self.topics, 1, 64)?, self.topics as f64);
         load.verify()?;
         load.finish()?;
         Ok(sample.with(RATE, count / cost.seconds).with(CPU, cost.cpu_seconds * 1e6 / count))
     }
 }
 
-/// Runs creation and fencing twice, at a tenth of the size.
-pub(super) fn warm_up(load: &mut Load, partitions: usize, per_topic: usize) -> Result<()> {
-    for _ in 0..2 {
-        let topics = load.plan(partitions / 10, per_topic);
-        load.create(&topics)?;
-        load.remove_broker(FIRST_BROKER, false)?;
-        load.unfence(FIRST_BROKER)?;
-        load.expand_isrs()?;
-        load.delete(&topics)?;
-        load.verify()?;
-    }
-    load.settle()
+/// Specifies a Quorate controller that logs as little as Java does.
+pub(super) fn quorate() -> NodeSpec {
+    NodeSpec::quorate().args(&["--log", "warn"]).properties(PROPERTIES)
 }
 
 /// Returns the size of the objects that survive a full collection, in MiB.

@@ -19,9 +19,10 @@ use quorate_system_tests::size::Size;
 use quorate_testkit::{NodeSpec, ProcessCluster, Release, stdout_of};
 
 pub(super) use self::figures::STAGES;
-use super::controller::{JVM, count};
+use super::controller::JVM;
 use super::harness::{self, Earlier, KAFKA, Output, Report, machine, number};
 use crate::confine;
+use crate::load::count;
 
 /// Flags of `cargo xtask bench outage`.
 #[derive(Args)]

@@ -1,15 +1,15 @@
 //! How the controller's time and memory grow, one dimension at a time, on three controllers.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
-use quorate_testkit::{NodeSpec, ProcessCluster};
+use quorate_testkit::NodeSpec;
 
-use super::controller::{PROPERTIES, count};
+use super::controller::PROPERTIES;
 use super::harness::{self, Bound, Output, Report, Sample, Target, mib, number, ratios};
-use crate::load::{FIRST_BROKER, Load};
+use crate::load::{FIRST_BROKER, Load, count};
 
 /// Flags of `cargo xtask bench sizing`.
 #[derive(Args)]
@@ -103,12 +103,8 @@ pub(crate) fn run(options: &Options) -> Result<String> {
             for (round, &size) in (1..=rounds).flat_map(|it| std::iter::repeat(it).zip(sizes)) {
                 let label = number(size as f64);
                 println!("bench sizing: {name}, round {round}, {label} ...");
-                let sample = report.in_dir(|dir| {
-                    let builder = ProcessCluster::builder(&binary, dir).properties(PROPERTIES);
-                    let authorizer = if dimension == Dimension::Acls { AUTHORIZER } else { "" };
-                    let specs = vec![NodeSpec::quorate().properties(authorizer); 3];
-                    measure(builder.controllers(specs).format()?, dimension, size, partitions)
-                });
+                let sample =
+                    report.in_dir(|dir| measure(&binary, dir, dimension, size, partitions));
                 let sample = sample.with_context(|| format!("{name}: {label}"))?;
                 times = TIMES.into_iter().filter(|it| sample.get(it).is_finite()).collect();
                 report.add(name, round, sample.label(name, label));
@@ -162,44 +158,43 @@ fn judge_marginal(report: &mut Report, table: &str, sizes: &[usize], figure: &st
 }
 
 fn measure(
-    cluster: ProcessCluster,
+    binary: &Path,
+    dir: &Path,
     dimension: Dimension,
     size: usize,
     partitions: usize,
 ) -> Result<Sample> {
-    let mut load = Load::start(cluster, if dimension == Dimension::Brokers { size } else { 10 })?;
+    let authorizer = if dimension == Dimension::Acls { AUTHORIZER } else { "" };
+    let spec = NodeSpec::quorate().properties(PROPERTIES).properties(authorizer);
+    let brokers = if dimension == Dimension::Brokers { size } else { 10 };
+    let mut load = Load::start(binary, dir, &vec![spec; 3], brokers)?;
     let leader = load.leader()?;
     let empty_kib = load.cluster.usage(leader)?.resident_kib;
     let items = if dimension.has_constant_work() { partitions } else { size };
     let per_item = |seconds: f64| seconds * 1e6 / items as f64;
-    let topics = match dimension {
-        Dimension::Partitions | Dimension::Clients => load.plan(items, 100),
-        Dimension::Topics => load.plan(items, 1),
-        Dimension::TopicSize => load.plan(items, size),
-        Dimension::Brokers => load.plan(partitions / 10, 100),
-        Dimension::Acls => load.plan(partitions / 100, 1),
-    };
     let (mut sample, mut usage) = (Sample::default(), None);
     sample = match dimension {
         Dimension::Brokers => {
             load.start_fetching()?;
             let start = Instant::now();
-            load.create(&topics)?;
+            load.fill(partitions / 10, 100, 1)?;
             load.wait_for_brokers()?;
             sample.with(DELIVER, per_item(start.elapsed().as_secs_f64()))
         }
         Dimension::Acls => {
             let created = load.create_acls(size)?.seconds;
             usage = Some(load.cluster.usage(leader)?);
-            let requests = load.create_forwarded(&topics, 64)?.seconds;
-            load.delete(&topics)?;
-            let each = requests * 1e6 / topics.len() as f64;
+            let requests = partitions / 100;
+            let each = load.create_forwarded(requests, 64)?.seconds * 1e6 / requests as f64;
+            load.shrink_to(0)?;
             sample.with(CREATE, per_item(created)).with(AUTHORIZED, each)
         }
         Dimension::Clients => {
-            sample.with(CREATE, per_item(load.create_with(&topics, 1, size)?.seconds))
+            sample.with(CREATE, per_item(load.fill_singly(items, 100, size)?.seconds))
         }
-        _ => sample.with(CREATE, per_item(load.create(&topics)?.seconds)),
+        Dimension::Partitions => sample.with(CREATE, per_item(load.fill(items, 100, 1)?.seconds)),
+        Dimension::Topics => sample.with(CREATE, per_item(load.fill(items, 1, 1)?.seconds)),
+        Dimension::TopicSize => sample.with(CREATE, per_item(load.fill(items, size, 1)?.seconds)),
     };
     // Many fetching brokers never leave a controller idle.
     if dimension != Dimension::Brokers {
@@ -228,12 +223,7 @@ fn measure(
         .with("Disk MiB", load.disk_mib(leader)?);
     if dimension == Dimension::Partitions {
         load.settle()?;
-        load.check_epoch()?;
-        load.cluster.kill_all();
-        let start = Instant::now();
-        load.cluster.start_controllers()?;
-        sample = sample.with(RESTART, per_item(load.first_write(start)?.as_secs_f64()));
-        load.verify_state(&topics)?;
+        sample = sample.with(RESTART, per_item(load.restart()?.as_secs_f64()));
     }
     load.finish().map(|_| sample)
 }

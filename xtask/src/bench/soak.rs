@@ -1,18 +1,17 @@
 //! Topic churn, broker restarts and controller kills, to see whether resource use levels off.
 
-use std::collections::VecDeque;
 use std::fs;
 use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::Args;
-use quorate_testkit::{End, NodeSpec, ProcessCluster};
+use quorate_testkit::{End, NodeSpec};
 
-use super::controller::{PROPERTIES, count};
+use super::controller::PROPERTIES;
 use super::harness::{self, Bound, Output, Plot, Report, Sample, Target, mib};
-use crate::load::{FIRST_BROKER, Load};
+use crate::load::{FIRST_BROKER, Load, count};
 
 /// Flags of `cargo xtask bench soak`.
 #[derive(Args)]
@@ -60,10 +59,9 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         if options.quick { (1000, Duration::ZERO) } else { (options.partitions, options.duration) };
     harness::run("soak", &options.output, |report| {
         let readings = report.in_dir(|dir| {
-            let builder = ProcessCluster::builder(&binary, dir).properties(PROPERTIES);
-            let builder = builder.properties(if options.quick { QUICK } else { SEGMENTS });
-            let builder = builder.controllers(vec![NodeSpec::quorate(); 3]);
-            soak(Load::start(builder.format()?, 10)?, partitions, duration)
+            let spec = NodeSpec::quorate().properties(PROPERTIES);
+            let spec = spec.properties(if options.quick { QUICK } else { SEGMENTS });
+            soak(Load::start(&binary, dir, &vec![spec; 3], 10)?, partitions, duration)
         })?;
         report.conditions.push(format!("{} cycles, {partitions} partitions", readings.len()));
         judge(report, &readings, duration >= FULL_RUN);
@@ -74,16 +72,13 @@ pub(crate) fn run(options: &Options) -> Result<String> {
 }
 
 fn soak(mut load: Load, partitions: usize, duration: Duration) -> Result<Vec<Reading>> {
-    let mut generations: VecDeque<_> = (0..5).map(|_| load.plan(partitions / 5, 100)).collect();
-    generations.iter().try_for_each(|topics| load.create(topics).map(drop))?;
+    load.fill(partitions, 100, 1)?;
     load.start_fetching()?;
     let (start, mut readings) = (Instant::now(), Vec::new());
     for broker in (FIRST_BROKER..FIRST_BROKER + 10).cycle() {
         let next = Instant::now() + PACE.min(duration);
-        let topics = load.plan(partitions / 5, 100);
-        load.create(&topics)?;
-        generations.push_back(topics);
-        load.delete(&generations.pop_front().context("no topics")?)?;
+        load.fill(partitions / 5, 100, 1)?;
+        load.shrink_to(partitions)?;
 
         load.remove_broker(broker, true)?;
         load.restart_broker(broker)?;
@@ -105,9 +100,8 @@ fn soak(mut load: Load, partitions: usize, duration: Duration) -> Result<Vec<Rea
         }
         load.cluster.end(victim, End::Kill)?;
         load.first_write(Instant::now())?;
-        generations.back_mut().context("no topics")?.push(load.last_write());
         load.cluster.start(victim)?;
-        load.verify_state(generations.make_contiguous().concat().as_slice())?;
+        load.verify_state()?;
         load.cluster.wait_for_voters()?;
         if readings.len() >= 3 && start.elapsed() >= duration {
             break;

@@ -16,7 +16,7 @@ use quorate_wire::message::{
     EnvelopeRequest, IsrBrokerState, Request,
 };
 
-use super::Load;
+use super::{FIRST_BROKER, Load};
 
 /// A request may write 10,000 records, one for each partition and each topic.
 const PARTITIONS_PER_REQUEST: usize = 5000;
@@ -35,32 +35,19 @@ pub struct Cost {
 }
 
 /// A topic's name and its number of partitions.
-pub(crate) type Topic = (String, usize);
+pub(super) type Topic = (String, usize);
 
 impl Load {
-    /// Names new topics of `per_topic` partitions, with `count` partitions in all.
-    pub fn plan(&mut self, count: usize, per_topic: usize) -> Vec<Topic> {
-        let topic = |first| {
-            self.names += 1;
-            (format!("topic-{}", self.names), per_topic.min(count - first))
-        };
-        (0..count).step_by(per_topic).map(topic).collect()
-    }
-
-    /// Creates topics in large requests, one at a time. Huge topics grow with CreatePartitions.
-    pub fn create(&mut self, topics: &[Topic]) -> Result<Cost> {
-        self.create_over(topics, 1)
-    }
-
-    /// Like [`Load::create`], with CreateTopics requests on `in_flight` connections.
-    pub fn create_over(&mut self, topics: &[Topic], in_flight: usize) -> Result<Cost> {
-        let per_request = topics.first().map_or(1, |(_, size)| PARTITIONS_PER_REQUEST / size);
-        let created = self.create_with(topics, per_request.max(1), in_flight)?;
+    /// Adds `count` partitions in topics of `per_topic`, with large requests on `in_flight`
+    /// connections. Huge topics grow with CreatePartitions.
+    pub fn fill(&mut self, count: usize, per_topic: usize, in_flight: usize) -> Result<Cost> {
+        let topics = self.plan(count, per_topic);
+        let created =
+            self.create(&topics, (PARTITIONS_PER_REQUEST / per_topic).max(1), in_flight)?;
         let mut requests = Vec::new();
-        for (name, size) in topics {
+        for (name, size) in &topics {
             for current in (PARTITIONS_PER_REQUEST..*size).step_by(PARTITIONS_PER_REQUEST) {
                 let count = (current + PARTITIONS_PER_REQUEST).min(*size);
-                self.partitions += count - current;
                 requests.push(CreatePartitionsRequest {
                     topics: vec![CreatePartitionsTopic {
                         name: name.clone(),
@@ -81,27 +68,43 @@ impl Load {
         })
     }
 
-    /// Creates topics of at most 5,000 partitions, over `in_flight` connections.
-    pub fn create_with(
-        &mut self,
-        topics: &[Topic],
-        per_request: usize,
-        in_flight: usize,
-    ) -> Result<Cost> {
-        let requests: Vec<_> = topics.chunks(per_request).map(|it| self.creation(it)).collect();
-        self.send(requests, in_flight, |it| it.topics.iter().map(|it| it.error_code).collect())
+    /// Like [`Load::fill`], and verifies the result. Creation and fencing first run twice at a tenth
+    /// of the size, so that a JVM has compiled them.
+    pub fn fill_warm(&mut self, count: usize, per_topic: usize, in_flight: usize) -> Result<Cost> {
+        for _ in 0..2 {
+            self.fill(count / 10, per_topic, 1)?;
+            self.remove_broker(FIRST_BROKER, false)?;
+            self.unfence(FIRST_BROKER)?;
+            self.expand_isrs()?;
+            self.shrink_to(0)?;
+            self.verify()?;
+        }
+        self.settle()?;
+        let cost = self.fill(count, per_topic, in_flight)?;
+        self.verify().map(|_| cost)
     }
 
-    /// Creates topics one by one, in envelopes that a broker forwards for an ordinary user.
-    pub fn create_forwarded(&mut self, topics: &[Topic], in_flight: usize) -> Result<Cost> {
+    /// Like [`Load::fill`], with one request for each topic of at most 5,000 partitions.
+    pub fn fill_singly(
+        &mut self,
+        count: usize,
+        per_topic: usize,
+        in_flight: usize,
+    ) -> Result<Cost> {
+        let topics = self.plan(count, per_topic);
+        self.create(&topics, 1, in_flight)
+    }
+
+    /// Creates topics of one partition, in envelopes that a broker forwards for an ordinary user.
+    pub fn create_forwarded(&mut self, count: usize, in_flight: usize) -> Result<Cost> {
         let (kind, name) = ("User".to_owned(), "user-1".to_owned());
         // The principal's version comes first.
         let mut principal = BytesMut::zeroed(2);
         DefaultPrincipalData { kind, name, ..Default::default() }.encode(0, &mut principal)?;
         let mut requests = Vec::new();
-        for topic in topics.chunks(1) {
+        for topic in self.plan(count, 1).chunks(1) {
             requests.push(EnvelopeRequest {
-                request_data: Bytes::from(encode(&self.creation(topic))?).slice(SIZE_LEN..),
+                request_data: Bytes::from(encode(&creation(topic))?).slice(SIZE_LEN..),
                 request_principal: Some(principal.clone().freeze()),
                 client_host_address: Bytes::from_static(&[127, 0, 0, 1]),
                 ..Default::default()
@@ -117,8 +120,7 @@ impl Load {
 
     /// Creates a topic on whichever controller becomes active. Returns the time since `start`.
     pub fn first_write(&mut self, start: Instant) -> Result<Duration> {
-        let topics = self.plan(1, 1);
-        let request = self.creation(&topics);
+        let request = creation(&self.plan(1, 1));
         let response = self
             .client
             .call(&request, |it| it.topics.iter().any(|it| is_retriable(it.error_code)))?;
@@ -131,14 +133,20 @@ impl Load {
         Ok(elapsed)
     }
 
-    /// Returns the topic that [`Load::first_write`] has just created.
-    pub fn last_write(&self) -> Topic {
-        (format!("topic-{}", self.names), 1)
+    /// Kills and starts all controllers, and verifies their state. Returns the time from their
+    /// start to the first write.
+    pub fn restart(&mut self) -> Result<Duration> {
+        self.check_epoch()?;
+        self.cluster.kill_all();
+        let start = Instant::now();
+        self.cluster.start_controllers()?;
+        let elapsed = self.first_write(start)?;
+        self.verify_state().map(|()| elapsed)
     }
 
-    /// Like [`Load::verify`], and also checks that a new active controller knows all `topics`.
-    pub fn verify_state(&mut self, topics: &[Topic]) -> Result<()> {
-        for topics in topics.chunks(ENTRIES_PER_REQUEST) {
+    /// Like [`Load::verify`], and also checks that a new active controller knows all topics.
+    pub fn verify_state(&mut self) -> Result<()> {
+        for topics in self.topics.chunks(ENTRIES_PER_REQUEST) {
             let topic = |(name, _): &Topic| CreatableTopic {
                 name: name.clone(),
                 num_partitions: 1,
@@ -155,8 +163,14 @@ impl Load {
         self.verify().map(drop)
     }
 
-    pub fn delete(&mut self, topics: &[Topic]) -> Result<Cost> {
-        self.partitions -= topics.iter().map(|(_, size)| size).sum::<usize>();
+    /// Deletes the oldest topics, until at most `count` partitions remain.
+    pub fn shrink_to(&mut self, count: usize) -> Result<Cost> {
+        let mut kept = 0;
+        let last = self.topics.iter().rposition(|(_, size)| {
+            kept += size;
+            kept > count
+        });
+        let topics: Vec<Topic> = self.topics.drain(..last.map_or(0, |index| index + 1)).collect();
         let state =
             |(name, _): &Topic| DeleteTopicState { name: Some(name.clone()), ..Default::default() };
         let requests = topics.chunks(ENTRIES_PER_REQUEST).map(|topics| DeleteTopicsRequest {
@@ -232,22 +246,20 @@ impl Load {
         })
     }
 
-    fn creation(&mut self, topics: &[Topic]) -> CreateTopicsRequest {
-        let topics = topics.iter().map(|(name, size)| {
-            let size = PARTITIONS_PER_REQUEST.min(*size);
-            self.partitions += size;
-            CreatableTopic {
-                name: name.clone(),
-                num_partitions: size.try_into().unwrap_or(i32::MAX),
-                replication_factor: 3,
-                ..Default::default()
-            }
-        });
-        CreateTopicsRequest {
-            topics: topics.collect(),
-            timeout_ms: TIMEOUT_MS,
-            ..Default::default()
-        }
+    /// Names new topics of `per_topic` partitions, `count` in all, and expects them in the log.
+    fn plan(&mut self, count: usize, per_topic: usize) -> Vec<Topic> {
+        let topic = |first| {
+            self.names += 1;
+            (format!("topic-{}", self.names), per_topic.min(count - first))
+        };
+        let topics: Vec<Topic> = (0..count).step_by(per_topic).map(topic).collect();
+        self.topics.extend_from_slice(&topics);
+        topics
+    }
+
+    fn create(&mut self, topics: &[Topic], per_request: usize, in_flight: usize) -> Result<Cost> {
+        let requests = topics.chunks(per_request).map(creation);
+        self.send(requests, in_flight, |it| it.topics.iter().map(|it| it.error_code).collect())
     }
 
     /// Sends requests to the active controller. Fails unless all `errors` of all responses are 0.
@@ -273,4 +285,14 @@ impl Load {
         }
         Ok(Cost { seconds, cpu_seconds })
     }
+}
+
+fn creation(topics: &[Topic]) -> CreateTopicsRequest {
+    let topics = topics.iter().map(|(name, size)| CreatableTopic {
+        name: name.clone(),
+        num_partitions: PARTITIONS_PER_REQUEST.min(*size).try_into().unwrap_or(i32::MAX),
+        replication_factor: 3,
+        ..Default::default()
+    });
+    CreateTopicsRequest { topics: topics.collect(), timeout_ms: TIMEOUT_MS, ..Default::default() }
 }

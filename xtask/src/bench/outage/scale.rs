@@ -3,10 +3,9 @@
 use std::path::Path;
 
 use anyhow::Result;
-use quorate_testkit::{NodeSpec, ProcessCluster};
 
 use super::ms;
-use crate::bench::controller::{PROPERTIES, warm_up};
+use crate::bench::controller::quorate;
 use crate::bench::harness::{Bound, Report, Sample, Target, number, ratios};
 use crate::load::{FIRST_BROKER, Load};
 
@@ -24,14 +23,8 @@ pub(super) fn run(
     rounds: u32,
 ) -> Result<()> {
     let start = |dir: &Path| -> Result<Load> {
-        let builder = ProcessCluster::builder(binary, dir).properties(PROPERTIES);
-        let cluster =
-            builder.controllers([NodeSpec::quorate().args(&["--log", "warn"])]).format()?;
-        let mut load = Load::start(cluster, 10)?;
-        warm_up(&mut load, partitions, PER_TOPIC)?;
-        let topics = load.plan(partitions, PER_TOPIC);
-        load.create(&topics)?;
-        load.verify()?;
+        let mut load = Load::start(binary, dir, &[quorate()], 10)?;
+        load.fill_warm(partitions, PER_TOPIC, 1)?;
         load.settle().map(|()| load)
     };
     let label = number(partitions as f64);
