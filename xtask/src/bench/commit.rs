@@ -18,7 +18,6 @@ use quorate_testkit::Release;
 use self::generator::Window;
 use self::plan::{Load, Plan, Who};
 use super::harness::{self, KAFKA, Output, Sample, machine};
-use crate::binary;
 
 /// Flags of `cargo xtask bench commit`.
 #[derive(Args)]
@@ -56,9 +55,8 @@ pub(crate) struct Options {
     /// The duration of a Kafka run, in seconds. Its metrics cover more than the last minute.
     #[arg(long, value_name = "SECONDS", default_value_t = 95, value_parser = clap::value_parser!(u64).range(35..=3600))]
     kafka_seconds: u64,
-    /// Measures this `quorate` instead of building it.
-    #[arg(long, value_name = "FILE")]
-    binary: Option<PathBuf>,
+    #[command(flatten)]
+    measured: harness::Measured,
     /// Also measure this earlier `quorate` in the closed loop, and check for regressions.
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
@@ -86,9 +84,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     let kafka = kafka.transpose()?;
     let floor = has(&[Who::Floor]).then(floor::build).transpose()?;
     let quorate = has(&[Who::Quorate, Who::Unbatched, Who::Tls])
-        .then(|| {
-            harness::binary(options.binary.as_ref(), || binary::measured(CHECK, options.quick))
-        })
+        .then(|| options.measured.binary(CHECK, options.quick))
         .transpose()?;
     let baseline = options.baseline.as_ref().map(|path| path.canonicalize());
     let baseline = baseline.transpose().context("--baseline")?;

@@ -9,8 +9,8 @@ use clap::{Args, ValueEnum};
 use quorate_testkit::{NodeSpec, Release, Signal, stdout_of};
 
 use super::harness::{
-    self, Bound, KAFKA, Output, Plot, Report, Sample, Target, best, machine, median, mib, number,
-    ratios,
+    self, Bound, KAFKA, Output, Plot, Report, Sample, Target, best, machine, median, mib, ms,
+    number, ratios,
 };
 use crate::load::{FIRST_BROKER, Load, count};
 
@@ -43,9 +43,8 @@ pub(crate) struct Options {
     /// The number of rounds.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Measure this `quorate` instead of building it.
-    #[arg(long, value_name = "FILE")]
-    binary: Option<PathBuf>,
+    #[command(flatten)]
+    measured: harness::Measured,
     #[command(flatten)]
     output: Output,
 }
@@ -105,9 +104,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     };
     let has_java = systems.iter().any(|system| *system != System::Quorate);
     let release = has_java.then(|| Release::installed(KAFKA)).transpose()?;
-    let binary = harness::binary(options.binary.as_ref(), || {
-        crate::binary::measured("bench controller", options.quick)
-    })?;
+    let binary = options.measured.binary("bench controller", options.quick)?;
     let bench = Bench { options, binary, release, partitions, topics };
     harness::run("controller", &options.output, |report| {
         report.conditions.extend(has_java.then(machine::of_kafka));
@@ -227,7 +224,7 @@ impl Bench<'_> {
                 .with(FENCE, fenced.elapsed.as_secs_f64())
                 .with("Of that, until fenced, s", fenced.confirmed.as_secs_f64())
                 .with("Partitions changed", fenced.partitions as f64)
-                .with(WAIT, fenced.longest_wait.as_secs_f64() * 1e3);
+                .with(WAIT, ms(fenced.longest_wait));
         }
         load.settle()?;
         let peak_kib = load.cluster.usage(1)?.peak_kib;
@@ -261,7 +258,7 @@ impl Bench<'_> {
         process.signal(Signal::KILL)?;
         let elapsed = load.first_write(start)?;
         load.verify_state()?;
-        load.finish().map(|_| sample.with(FAILOVER, elapsed.as_secs_f64() * 1e3))
+        load.finish().map(|_| sample.with(FAILOVER, ms(elapsed)))
     }
 
     fn create_topics(&self, system: System, dir: &Path, sample: Sample) -> Result<Sample> {

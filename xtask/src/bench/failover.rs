@@ -17,7 +17,7 @@ use clap::Args;
 use quorate_testkit::End;
 
 use self::rounds::{Rounds, Side, System};
-use super::harness::{self, Bound, KAFKA, Output, Report, Sample, Target, machine, median};
+use super::harness::{self, Bound, KAFKA, Output, Report, Sample, Target, machine, median, ms};
 use crate::binary;
 
 /// Flags of `cargo xtask bench failover`.
@@ -131,10 +131,6 @@ fn pauses(count: u32, binary: &Path, dir: &Path) -> Result<Vec<(Duration, i32)>>
 fn sample(quorum: &str, event: &str, commit: Duration, epochs: i32) -> Sample {
     let sample = Sample::default().label("Quorum", quorum).label("Leader, signal", event);
     sample.with(COMMIT, ms(commit)).with(EPOCHS, f64::from(epochs))
-}
-
-fn ms(time: Duration) -> f64 {
-    time.as_secs_f64() * 1e3
 }
 
 fn event(side: Side, how: End) -> String {

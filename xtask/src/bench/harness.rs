@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,20 @@ pub(super) struct Output {
     /// Replace this benchmark's tables in bench/RESULTS.md, and its plots in bench/plots.
     #[arg(long, conflicts_with = "quick")]
     pub(super) record: bool,
+}
+
+/// The flag that selects the `quorate` to measure.
+#[derive(clap::Args)]
+pub(super) struct Measured {
+    /// Measure this `quorate` instead of building it.
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+}
+
+impl Measured {
+    pub(super) fn binary(&self, check: &str, is_quick: bool) -> Result<PathBuf> {
+        binary(self.binary.as_ref(), || crate::binary::measured(check, is_quick))
+    }
 }
 
 /// The figures of one row of a table, in one round. A figure's name includes its unit.
@@ -225,6 +240,10 @@ pub(super) fn build(check: &str, package: &str, program: &str) -> Result<PathBuf
 
 pub(super) fn mib(kib: u64) -> f64 {
     kib as f64 / 1024.0
+}
+
+pub(super) fn ms(duration: Duration) -> f64 {
+    duration.as_secs_f64() * 1e3
 }
 
 fn write(file: &Path, text: &str) -> Result<()> {

@@ -20,7 +20,7 @@ use quorate_testkit::{NodeSpec, ProcessCluster, Release, stdout_of};
 
 pub(super) use self::figures::STAGES;
 use super::controller::JVM;
-use super::harness::{self, Earlier, KAFKA, Output, Report, machine, number};
+use super::harness::{self, Earlier, KAFKA, Output, Report, machine, ms, number};
 use crate::confine;
 use crate::load::count;
 
@@ -62,9 +62,8 @@ pub(crate) struct Options {
     /// Take the rows that this run does not measure from the `--json` file of an earlier run.
     #[arg(long, value_name = "FILE")]
     merge: Vec<PathBuf>,
-    /// Measure this `quorate` instead of building it.
-    #[arg(long, value_name = "FILE")]
-    binary: Option<PathBuf>,
+    #[command(flatten)]
+    measured: harness::Measured,
     #[command(flatten)]
     output: Output,
 }
@@ -132,9 +131,7 @@ const CONFINED: &str = "QUORATE_CONFINED_BINARY";
 
 pub(crate) fn run(options: &Options) -> Result<String> {
     let Some(binary) = env::var_os(CONFINED).map(PathBuf::from) else {
-        let binary = harness::binary(options.binary.as_ref(), || {
-            crate::binary::measured("bench outage", options.quick)
-        })?;
+        let binary = options.measured.binary("bench outage", options.quick)?;
         let mut command = confine::network_only(&env::current_exe()?);
         let error = command.args(env::args_os().skip(1)).env(CONFINED, binary).exec();
         return Err(error).context("cannot start unshare: install util-linux");
@@ -302,8 +299,4 @@ fn librdkafka() -> Result<String> {
     let text = stdout_of(Command::new("kcat").arg("-V"))?;
     let version = text.split_once(", librdkafka ").and_then(|(_, rest)| rest.split(' ').next());
     Ok(format!("librdkafka {}", version.context("kcat -V does not name librdkafka")?))
-}
-
-fn ms(duration: Duration) -> f64 {
-    duration.as_secs_f64() * 1e3
 }

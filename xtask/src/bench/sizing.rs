@@ -1,6 +1,6 @@
 //! How the controller's time and memory grow, one dimension at a time, on three controllers.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
@@ -8,7 +8,7 @@ use clap::{Args, ValueEnum};
 use quorate_testkit::NodeSpec;
 
 use super::controller::PROPERTIES;
-use super::harness::{self, Bound, Output, Report, Sample, Target, mib, number, ratios};
+use super::harness::{self, Bound, Output, Report, Sample, Target, mib, ms, number, ratios};
 use crate::load::{FIRST_BROKER, Load, count};
 
 /// Flags of `cargo xtask bench sizing`.
@@ -31,9 +31,8 @@ pub(crate) struct Options {
     /// The number of rounds.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Measure this `quorate` instead of building it.
-    #[arg(long, value_name = "FILE")]
-    binary: Option<PathBuf>,
+    #[command(flatten)]
+    measured: harness::Measured,
     #[command(flatten)]
     output: Output,
 }
@@ -89,9 +88,7 @@ const AUTHORIZER: &str = "super.users=User:ANONYMOUS\nallow.everyone.if.no.acl.f
     authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 pub(crate) fn run(options: &Options) -> Result<String> {
-    let binary = harness::binary(options.binary.as_ref(), || {
-        crate::binary::measured("bench sizing", options.quick)
-    })?;
+    let binary = options.measured.binary("bench sizing", options.quick)?;
     let (partitions, rounds) =
         if options.quick { (6000, 1) } else { (options.partitions, options.rounds) };
     harness::run("sizing", &options.output, |report| {
@@ -214,7 +211,7 @@ fn measure(
         sample = sample
             .with(FENCE, per_change(fenced.elapsed.as_secs_f64()))
             .with(STORM, per_change(storm.seconds))
-            .with("Heartbeat wait, ms", fenced.longest_wait.as_secs_f64() * 1e3);
+            .with("Heartbeat wait, ms", ms(fenced.longest_wait));
     }
     sample = sample
         .with(MEMORY, grown / items as f64)

@@ -1,7 +1,6 @@
 //! Topic churn, broker restarts and controller kills, to see whether resource use levels off.
 
 use std::fs;
-use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -25,9 +24,8 @@ pub(crate) struct Options {
     /// The number of partitions. Each cycle replaces a fifth of them.
     #[arg(long, default_value_t = 100_000, value_parser = count(500))]
     partitions: usize,
-    /// Measure this `quorate` instead of building it.
-    #[arg(long, value_name = "FILE")]
-    binary: Option<PathBuf>,
+    #[command(flatten)]
+    measured: harness::Measured,
     #[command(flatten)]
     output: Output,
 }
@@ -52,9 +50,7 @@ pub(super) const FIGURES: [&str; 4] =
 type Reading = (f64, [f64; 4]);
 
 pub(crate) fn run(options: &Options) -> Result<String> {
-    let binary = harness::binary(options.binary.as_ref(), || {
-        crate::binary::measured("bench soak", options.quick)
-    })?;
+    let binary = options.measured.binary("bench soak", options.quick)?;
     let (partitions, duration) =
         if options.quick { (1000, Duration::ZERO) } else { (options.partitions, options.duration) };
     harness::run("soak", &options.output, |report| {
