@@ -7,12 +7,11 @@ pub mod audit;
 pub(crate) mod brokers;
 mod dump_log;
 mod eligibility;
-mod follow;
 pub(crate) mod history;
 mod inherit;
 mod inspect;
-mod lead;
 mod migrate;
+mod mixed;
 mod moves;
 mod mutations;
 mod reassignment;
@@ -63,9 +62,9 @@ pub(crate) enum Options {
     /// A rolling upgrade of brokers under Quorate controllers, and then of metadata.version.
     Upgrade,
     /// A Quorate voter that never campaigns among Java controllers, with a broker attached.
-    Follow(follow::Options),
+    Follow(mixed::Options),
     /// A Quorate leader with Java followers, and leader changes in both directions.
-    Lead(lead::Options),
+    Lead(mixed::LeadOptions),
     /// Mutual TLS with each store type, and each SASL mechanism, in a mixed quorum with a broker.
     Security(security::Options),
     /// Snapshot transfers between Java and Quorate nodes, in both directions.
@@ -93,8 +92,8 @@ pub(crate) fn cases(options: Options) -> Vec<Case> {
         Options::Inherit(options) => inherit::cases(&options),
         Options::Inspect(options) => inspect::cases(&options),
         Options::Migrate(options) => migrate::cases(&options),
-        Options::Follow(options) => follow::cases(&options),
-        Options::Lead(options) => lead::cases(&options),
+        Options::Follow(options) => mixed::follow_cases(&options),
+        Options::Lead(options) => mixed::lead_cases(&options),
         Options::Security(options) => security::cases(&options),
         Options::Snapshots(options) => snapshots::cases(&options),
         Options::Spares => spares::cases(),
