@@ -68,8 +68,8 @@ impl Load {
         })
     }
 
-    /// Like [`Load::fill`], and verifies the result. Creation and fencing first run twice at a tenth
-    /// of the size, so that a JVM has compiled them.
+    /// Like [`Load::fill`], and verifies the result. Creation and fencing first run twice at a
+    /// tenth of the size, so that a JVM has compiled them.
     pub fn fill_warm(&mut self, count: usize, per_topic: usize, in_flight: usize) -> Result<Cost> {
         for _ in 0..2 {
             self.fill(count / 10, per_topic, 1)?;
