@@ -13,7 +13,6 @@ mod runbook;
 mod site;
 mod sshd;
 mod steps;
-pub(crate) mod topics;
 mod transactions;
 
 use std::process::Command;

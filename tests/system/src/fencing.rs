@@ -4,7 +4,6 @@
 //! session. Steps that must fence run with a session that outlasts every wait.
 
 mod crash;
-pub(crate) mod observe;
 mod site;
 mod steady;
 

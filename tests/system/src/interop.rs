@@ -4,7 +4,7 @@
 
 mod admin;
 pub mod audit;
-pub(crate) mod brokers;
+mod brokers;
 mod dump_log;
 mod eligibility;
 pub(crate) mod history;

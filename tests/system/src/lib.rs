@@ -7,6 +7,7 @@
 
 mod arm64;
 pub mod binary;
+pub mod brokers;
 pub mod case;
 mod chaos;
 pub mod checks;

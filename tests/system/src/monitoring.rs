@@ -16,7 +16,8 @@ use quorate_testkit::{End, FakeBroker, NodeSpec, ProcessCluster, Signal};
 use serde_json::Value;
 
 use self::prometheus::{JOB, Prometheus, promtool, shipped};
-use self::quorum::{Listeners, create_topic};
+use self::quorum::Listeners;
+use crate::brokers::requests::create_topic;
 use crate::case::{Case, Stage};
 use crate::secure::pki;
 use crate::step::root;

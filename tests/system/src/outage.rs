@@ -23,8 +23,8 @@ use quorate_wire::message::ElectLeadersRequest;
 use self::brokers::{Brokers, Condition, is_balanced, is_in_sync, lacks_victim};
 use self::processes::{CpuMeter, connection_rank, watch_exit};
 use self::producer::Producer;
+use crate::brokers::requests::create_assigned;
 use crate::load::Watch;
-use crate::monitoring::quorum::create_assigned;
 use crate::size::{Connections, Greeting, KEEP_IDLE_CONNECTIONS, PER_TOPIC, Size, placement};
 
 /// The group id of the controllers' processes, by which a firewall can recognize their packets.

@@ -10,8 +10,9 @@ use anyhow::{Result, ensure};
 use quorate_testkit::{End, FakeBroker, NodeSpec, ProcessCluster, stdout_of};
 
 use self::browser::Browser;
+use crate::brokers::requests::create_topic;
 use crate::case::{Case, Stage};
-use crate::monitoring::quorum::{Listeners, create_topic};
+use crate::monitoring::quorum::Listeners;
 use crate::mortal_broker::MortalBroker;
 use crate::step::root;
 

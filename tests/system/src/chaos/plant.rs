@@ -11,8 +11,8 @@ use quorate_testkit::wait_for;
 use quorate_wire::message::{ElectLeadersRequest, ElectLeadersTopic};
 
 use super::site::{BROKERS, RECOVERY_TIMEOUT, Site};
+use crate::brokers::ledger::{Loss, PARTITIONS};
 use crate::case::Stage;
-use crate::interop::brokers::ledger::{Loss, PARTITIONS};
 
 const UNCLEAN: i8 = 1;
 

@@ -15,11 +15,11 @@ use quorate_testkit::{
 };
 
 use super::KAFKA;
+use crate::brokers::clients::Clients;
+use crate::brokers::ledger::PARTITIONS;
 use crate::case::Stage;
 use crate::damage::Damage;
 use crate::interop::audit::check_faults;
-use crate::interop::brokers::clients::Clients;
-use crate::interop::brokers::ledger::PARTITIONS;
 use crate::network::{self, RAFT_PORT};
 use crate::random::Random;
 use crate::secure::pki;

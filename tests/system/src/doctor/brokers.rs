@@ -14,8 +14,8 @@ use quorate_wire::message::{
 };
 
 use super::quorum::start;
+use crate::brokers::requests::create_topic;
 use crate::case::Stage;
-use crate::monitoring::quorum::create_topic;
 use crate::mortal_broker::MortalBroker;
 
 pub(super) fn early_fencings(stage: &Stage) -> Result<()> {

@@ -12,8 +12,8 @@ use quorate_wire::batch;
 use quorate_wire::crc::crc32c;
 
 use super::quorum::{TRANSIENT, start};
+use crate::brokers::requests::create_topic;
 use crate::case::Stage;
-use crate::monitoring::quorum::create_topic;
 use crate::mortal_broker::MortalBroker;
 
 const CLEAN_RUNS: usize = 10;

@@ -13,8 +13,8 @@ use quorate_wire::message::{AclCreation, CreateAclsRequest, FetchRequest};
 
 use super::KAFKA;
 use super::quorum::{Doctor, restart};
+use crate::brokers::requests::create_topic;
 use crate::case::Stage;
-use crate::monitoring::quorum::create_topic;
 
 const SECURED: &str = "listener.security.protocol.map=CONTROLLER:SSL\nssl.client.auth=required\n\
     authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\

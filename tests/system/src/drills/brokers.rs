@@ -10,8 +10,8 @@ use quorate_testkit::{End, NodeSpec, TIMEOUT, contents, run, stdout_of, wait_for
 use super::Setting;
 use super::site::Site;
 use super::steps::{Steps, install_line, items};
-use super::topics::{delete_topic, describe, reassign};
-use crate::monitoring::quorum::create_assigned;
+use crate::brokers::requests::{create_assigned, delete_topic, reassign};
+use crate::brokers::topics::describe;
 
 /// While broker 13 is down, its topics are deleted, created again and moved.
 pub(super) fn stale(setting: &Setting<'_>) -> Result<()> {

@@ -12,8 +12,8 @@ use serde_json::Value;
 use super::Setting;
 use super::runbook::{ONE_COMMAND, Runbook};
 use super::site::{Site, take_bundle};
-use super::topics::describe;
-use crate::monitoring::quorum::create_topic;
+use crate::brokers::requests::create_topic;
+use crate::brokers::topics::describe;
 
 const PAGE: &str = "docs/operating/recover.md";
 const LOST: [i32; 2] = [1, 2];

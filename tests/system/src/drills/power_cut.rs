@@ -11,9 +11,9 @@ use serde_json::json;
 use super::Setting;
 use super::retention::{Configs, MESSAGES, configure, count, produce};
 use super::steps::{Steps, items};
-use super::topics::{Topics, describe, segments};
+use crate::brokers::requests::create_topic;
+use crate::brokers::topics::{Topics, describe, segments};
 use crate::interop::audit::check_faults;
-use crate::monitoring::quorum::create_topic;
 
 const BROKERS: [i32; 2] = [11, 12];
 const NODES: [i32; 5] = [11, 12, 1, 2, 3];

@@ -10,11 +10,11 @@ use serde_json::Value;
 
 use super::runbook::{BACKUP_PAGE, RECOVERY_PAGE, Runbook, SINGLE_STEPS};
 use super::sshd::Servers;
-use super::topics::Topics;
+use crate::brokers::requests::create_topic;
+use crate::brokers::topics::Topics;
 use crate::case::Stage;
 use crate::confine::{self, Confined, Users};
 use crate::interop::audit::check_faults;
-use crate::monitoring::quorum::create_topic;
 use crate::network;
 
 pub(crate) const CASES: &[Confined] = &[

@@ -10,9 +10,9 @@ use quorate_testkit::{End, NodeSpec, TIMEOUT, wait_for};
 use super::Setting;
 use super::runbook::{ONE_COMMAND, Runbook};
 use super::site::{PLAN, Site, plan_variables, take_inventories};
-use super::topics::{delete_topic, describe, reassign};
+use crate::brokers::requests::{create_topic, delete_topic, reassign};
+use crate::brokers::topics::describe;
 use crate::case::Stage;
-use crate::monitoring::quorum::create_topic;
 
 const PAGE: &str = "docs/operating/backup.md";
 const BACKUP: &str = "metadata.backup";

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::Setting;
 use super::steps::Steps;
-use crate::monitoring::quorum::create_topic;
+use crate::brokers::requests::create_topic;
 
 /// The default retention is in the broker's file, which no plan sees.
 const BROKER: &str = "log.retention.ms=1000\nlog.retention.check.interval.ms=300\n\

@@ -7,7 +7,7 @@ use quorate_testkit::{End, Node, NodeSpec, ProcessCluster, SMALL_JVM, free_port}
 
 use super::Setting;
 use super::runbook::{Runbook, Variables};
-use super::topics::Topics;
+use crate::brokers::topics::Topics;
 use crate::interop::audit::check_faults;
 
 pub(super) struct Site<'a> {

@@ -10,12 +10,13 @@ use quorate_wire::message::{CreatePartitionsRequest, CreatePartitionsTopic};
 
 use super::Setting;
 use super::steps::{Steps, install_line};
-use super::topics::{Topics, delete_topic};
-use crate::interop::brokers::clients::java_program;
-use crate::monitoring::quorum::create_topic;
+use crate::brokers::clients::java_program;
+use crate::brokers::requests::{create_topic, delete_topic};
+use crate::brokers::topics::Topics;
 use crate::secure::pki;
 
-const SOURCE: (&str, &str) = ("Transactions.java", include_str!("Transactions.java"));
+const SOURCE: (&str, &str) =
+    ("Transactions.java", include_str!("../brokers/java/Transactions.java"));
 
 /// With `is_restore`, no metadata log survives, and the backup is from before the internal topics.
 /// One topic has since been created again, and another has grown.

@@ -8,9 +8,9 @@ use quorate_testkit::{
     End, Node, NodeSpec, Process, SMALL_JVM, Signal, TIMEOUT, free_port, matching_lines, wait_for,
 };
 
-use super::observe::{self, EarlyFencings};
 use super::site::{BROKERS, OBSERVATION, Site};
 use super::steady::{admit_probes, pause_for, reject_probes};
+use crate::brokers::observe::{self, EarlyFencings};
 use crate::interop::history::History;
 use crate::network::Reject;
 

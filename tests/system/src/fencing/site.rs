@@ -24,9 +24,9 @@ use quorate_wire::message::{
 use quorate_wire::metadata::MetadataRecord;
 
 use super::KAFKA;
-use super::observe::{self, EarlyFencings};
+use crate::brokers::observe::{self, EarlyFencings};
+use crate::brokers::topics::Topics;
 use crate::case::Stage;
-use crate::drills::topics::Topics;
 use crate::interop::audit;
 use crate::interop::history::{BrokerEvent, Entry, History};
 

@@ -7,8 +7,8 @@ use anyhow::{Context, Result, ensure};
 use quorate_admin::block_on;
 use quorate_testkit::{End, Signal, TIMEOUT, matching_lines, wait_for};
 
-use super::observe;
 use super::site::{BROKERS, CLOSING_BROKER, CONTROLLERS, OBSERVATION, Site};
+use crate::brokers::observe;
 use crate::network::{self, Reject};
 
 pub(super) fn pause(site: &mut Site<'_>) -> Result<String> {

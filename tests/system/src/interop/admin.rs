@@ -11,7 +11,7 @@ use quorate_testkit::{Process, ProcessCluster, Release};
 pub(super) const BROKER: i32 = 13;
 
 /// What runs in Java.
-const SOURCE: &str = include_str!("TopicChurn.java");
+const SOURCE: &str = include_str!("../brokers/java/TopicChurn.java");
 
 /// The client, and what it has done so far.
 pub(super) struct Admin {

@@ -4,10 +4,7 @@
 //! the brokers, so that a new leader finds controlled shutdowns and registrations under way.
 
 pub(super) mod can_stop;
-pub(crate) mod clients;
 pub(super) mod demotion;
-pub(crate) mod ledger;
-pub(crate) mod transactions;
 pub(super) mod upgrade;
 
 use std::collections::BTreeSet;
@@ -18,11 +15,11 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, Signal, TIMEOUT, wait_for};
 
-use self::clients::Clients;
 use super::history::{BrokerEvent, History};
 use super::{BROKER_VERSIONS, audit};
+use crate::brokers::clients::{self, Clients};
+use crate::brokers::observe::{self, EarlyFencings};
 use crate::case::{Case, Stage, name_of};
-use crate::fencing::observe::{self, EarlyFencings};
 use crate::step::step;
 
 const BROKERS: [i32; 3] = [11, 12, 13];

@@ -13,10 +13,10 @@ use quorate_testkit::{
 use quorate_wire::metadata::MetadataRecord;
 use serde_json::Value;
 
-use super::brokers::clients::Clients;
 use super::history::History;
+use crate::brokers::clients::Clients;
+use crate::brokers::requests::create_topic;
 use crate::case::{Case, Stage, name_of};
-use crate::monitoring::quorum::create_topic;
 
 const THROTTLED: &str = "follower.replication.throttled.replicas";
 

@@ -3,9 +3,9 @@
 use anyhow::Result;
 use quorate_testkit::{End, NodeSpec, Release, SMALL_JVM, Signal, TIMEOUT, logs, wait_for};
 
-use super::brokers::clients::Clients;
 use super::history::History;
 use super::{BROKER_VERSIONS, audit};
+use crate::brokers::clients::Clients;
 use crate::case::{Case, Stage};
 use crate::voters::spares::{kill_first_voters, pool, start, wait_for_output, wait_until};
 use crate::voters::transfer;

@@ -12,7 +12,8 @@ use quorate_testkit::{
     FakeBroker, NodeSpec, ProcessCluster, Release, SMALL_JVM, TIMEOUT, Task, free_port, wait_for,
 };
 
-use super::quorum::{create_topic, get};
+use super::quorum::get;
+use crate::brokers::requests::create_topic;
 use crate::case::Stage;
 use crate::markdown::Page;
 use crate::step::root;

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use super::exporters::{agent, compare, install, rule_file, scrape};
 use super::prometheus::Prometheus;
-use super::quorum::{Listeners, create_topic};
+use super::quorum::Listeners;
+use crate::brokers::requests::create_topic;
 use crate::case::Stage;
 
 const ACTIVE: &str = "kafka_controller_kafkacontroller_activecontrollercount";

@@ -3,9 +3,7 @@
 use std::sync::LazyLock;
 
 use anyhow::{Context, Result, ensure};
-use quorate_admin::block_on;
-use quorate_testkit::{NodeSpec, ProcessCluster, TIMEOUT, free_ports, wait_for};
-use quorate_wire::message::{CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest};
+use quorate_testkit::{NodeSpec, TIMEOUT, free_ports, wait_for};
 use serde_json::Value;
 use ureq::Agent;
 
@@ -65,44 +63,4 @@ pub(crate) fn json(mut response: ureq::http::Response<ureq::Body>) -> Result<Val
     let body = response.body_mut().read_to_string()?;
     ensure!(response.status().is_success(), "status {}: {body}", response.status());
     Ok(serde_json::from_str(&body)?)
-}
-
-/// Creates a topic whose partitions all have these replicas.
-pub(crate) fn create_topic(
-    cluster: &ProcessCluster,
-    name: &str,
-    partitions: i32,
-    replicas: &[i32],
-) -> Result<()> {
-    let rotated = |partition: i32| {
-        let mut broker_ids = replicas.to_vec();
-        broker_ids.rotate_left(partition.unsigned_abs() as usize % replicas.len());
-        broker_ids
-    };
-    create_assigned(cluster, name, (0..partitions).map(rotated))
-}
-
-/// Creates a topic with these replicas for each partition.
-pub(crate) fn create_assigned(
-    cluster: &ProcessCluster,
-    name: &str,
-    replicas: impl Iterator<Item = Vec<i32>>,
-) -> Result<()> {
-    let assignments = (0..).zip(replicas).map(|(partition_index, broker_ids)| {
-        CreatableReplicaAssignment { partition_index, broker_ids, ..Default::default() }
-    });
-    let topic = CreatableTopic {
-        name: name.to_owned(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: assignments.collect(),
-        ..Default::default()
-    };
-    let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-    let response = block_on(cluster.admin().with_timeout(TIMEOUT).send_to_controller(&request))?;
-    ensure!(
-        response.topics.iter().all(|it| it.error_code == 0),
-        "cannot create {name}: {response:?}"
-    );
-    Ok(())
 }

@@ -10,7 +10,8 @@ use yaml_rust2::{Yaml, YamlLoader};
 
 use super::exporters::{agent, rule_file};
 use super::prometheus::{Prometheus, shipped};
-use super::quorum::{Listeners, create_topic};
+use super::quorum::Listeners;
+use crate::brokers::requests::create_topic;
 use crate::case::Stage;
 use crate::markdown::Page;
 use crate::step::root;

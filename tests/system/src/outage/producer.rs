@@ -15,8 +15,8 @@ use anyhow::{Context, Result, ensure};
 use quorate_testkit::{Process, Release, TIMEOUT, Task, complete_lines, wait_for};
 
 use super::TRANSACTIONS;
-use crate::interop::brokers::clients::java_program;
-use crate::interop::brokers::ledger::Ledger;
+use crate::brokers::clients::java_program;
+use crate::brokers::ledger::Ledger;
 use crate::size::PER_TOPIC;
 
 /// The partitions with traffic. They belong to two topics alternately.
@@ -82,8 +82,11 @@ impl Producer {
         topics: &[String; 2],
         pause: Duration,
     ) -> Result<Producer> {
-        let mut java =
-            java_program(release, dir, &[("Traffic.java", include_str!("Traffic.java"))])?;
+        let mut java = java_program(
+            release,
+            dir,
+            &[("Traffic.java", include_str!("../brokers/java/Traffic.java"))],
+        )?;
         java.args(["Traffic", brokers, TRANSACTIONS]).args(topics);
         Producer::start("java", vec![java], dir, pause)
     }

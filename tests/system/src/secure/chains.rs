@@ -21,8 +21,8 @@ use quorate_testkit::{NodeSpec, Release, run as output_of};
 use serde_json::Value;
 
 use super::pki::{self, Stores};
+use crate::brokers::clients::java_program;
 use crate::case::Stage;
-use crate::interop::brokers::clients::java_program;
 
 const HOST: &str = "a.example.com";
 /// The chains with several variations. Each variation also has a chain of its own.

@@ -10,10 +10,10 @@ use quorate_wire::metadata::{MetadataRecord, PartitionChangeRecord};
 use serde_json::Value;
 
 use super::{BROKERS, Clients, Run};
+use crate::brokers::requests::create_topic;
 use crate::case::{Case, Stage};
 use crate::interop::history::History;
 use crate::interop::{BROKER_VERSIONS, audit};
-use crate::monitoring::quorum::create_topic;
 
 const DEMOTED: i32 = BROKERS[0];
 /// The other replica of the topic [`PAIR`].

@@ -11,8 +11,8 @@ use quorate_testkit::{
 
 use super::view::View;
 use super::{AUTHORIZER, finish, migrate_check, wait_until_healthy};
+use crate::brokers::clients::Clients;
 use crate::case::Stage;
-use crate::interop::brokers::clients::Clients;
 use crate::interop::history::{BrokerEvent, History};
 
 const OLD: i32 = 1;

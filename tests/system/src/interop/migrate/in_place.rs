@@ -17,9 +17,9 @@ use serde_json::json;
 
 use super::view::View;
 use super::{AUTHORIZER, Quorum, finish, migrate_check, wait_until_healthy};
+use crate::brokers::clients::Clients;
 use crate::case::Stage;
 use crate::interop::audit;
-use crate::interop::brokers::clients::Clients;
 use crate::interop::history::{BrokerEvent, History};
 use crate::step::step;
 

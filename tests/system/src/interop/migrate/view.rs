@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use quorate_testkit::{ProcessCluster, TIMEOUT, stdout_of, wait_for};
 use serde_json::{Map, Value};
 
-use crate::interop::brokers::clients::Clients;
+use crate::brokers::clients::Clients;
 
 /// One line per entity and source.
 pub(super) struct View(BTreeSet<String>);

@@ -9,8 +9,8 @@ use quorate_testkit::{End, NodeSpec, Release, SMALL_JVM, logs};
 
 use super::settings::Setup;
 use super::{BROKER, Case, Run};
+use crate::brokers::topics::Topics;
 use crate::case::Stage;
-use crate::drills::topics::Topics;
 use crate::interop::audit;
 
 /// Returns the number of messages.

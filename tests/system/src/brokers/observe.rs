@@ -11,7 +11,7 @@ use quorate_testkit::{Node, ProcessCluster, TIMEOUT, matching_lines, wait_for};
 const ESTABLISHED: &str = "01";
 
 /// Returns the socket inodes of one node's open connections to another node's port.
-pub(super) fn connections(cluster: &mut ProcessCluster, from: i32, to: i32) -> Result<Vec<u64>> {
+pub(crate) fn connections(cluster: &mut ProcessCluster, from: i32, to: i32) -> Result<Vec<u64>> {
     let port = format!(":{:04X}", cluster.port(to)?);
     let process = cluster.process(from)?;
     process.check()?;
@@ -30,7 +30,7 @@ pub(super) fn connections(cluster: &mut ProcessCluster, from: i32, to: i32) -> R
 }
 
 /// Waits until a controller has exactly one connection to a broker, and returns its inode.
-pub(super) fn wait_for_probe(cluster: &mut ProcessCluster, from: i32, broker: i32) -> Result<u64> {
+pub(crate) fn wait_for_probe(cluster: &mut ProcessCluster, from: i32, broker: i32) -> Result<u64> {
     wait_for(&format!("controller {from} to probe broker {broker}"), TIMEOUT, || {
         let open = connections(cluster, from, broker)?;
         Ok(open.first().copied().filter(|_| open.len() == 1))
@@ -45,7 +45,7 @@ pub(crate) fn wait_for_probes(cluster: &mut ProcessCluster, broker: i32) -> Resu
 }
 
 /// Returns the controllers' log lines with this text about a broker, oldest first.
-pub(super) fn reports(cluster: &ProcessCluster, text: &str, broker: i32) -> Result<Vec<String>> {
+pub(crate) fn reports(cluster: &ProcessCluster, text: &str, broker: i32) -> Result<Vec<String>> {
     let field = format!("broker={broker}");
     let wanted = |line: &str| line.contains(text) && line.split(' ').any(|word| word == field);
     let lines = cluster.controllers().map(|node| matching_lines(&node.log(), wanted));
@@ -67,7 +67,7 @@ impl EarlyFencings {
         Ok(EarlyFencings { broker, earlier: reports(cluster, Self::TEXT, broker)?.len() })
     }
 
-    pub(super) fn lines(&self, cluster: &ProcessCluster) -> Result<Vec<String>> {
+    pub(crate) fn lines(&self, cluster: &ProcessCluster) -> Result<Vec<String>> {
         Ok(reports(cluster, Self::TEXT, self.broker)?.split_off(self.earlier))
     }
 
@@ -82,7 +82,7 @@ impl EarlyFencings {
 }
 
 /// Counts the registrations of a broker that were rejected because its id was in use.
-pub(super) fn rejected_registrations(broker: &Node) -> Result<usize> {
+pub(crate) fn rejected_registrations(broker: &Node) -> Result<usize> {
     Ok(matching_lines(&broker.log(), |line| line.contains("DUPLICATE_BROKER_REGISTRATION"))?.len())
 }
 
@@ -94,7 +94,7 @@ pub(crate) fn check_registered_at_once(broker: &Node) -> Result<()> {
 }
 
 /// Returns the lines from the threads of a broker that accept and read inbound connections.
-pub(super) fn listener_lines(broker: &Node) -> Result<Vec<String>> {
+pub(crate) fn listener_lines(broker: &Node) -> Result<Vec<String>> {
     let threads = ["[data-plane-kafka-network-thread-", "[data-plane-kafka-socket-acceptor-"];
     matching_lines(&broker.log(), |line| threads.iter().any(|thread| line.contains(thread)))
 }

@@ -16,7 +16,7 @@ pub(crate) const PARTITIONS: i32 = 6;
 pub(crate) struct Message {
     pub(super) partition: i32,
     pub(super) offset: i64,
-    pub(super) value: usize,
+    pub(crate) value: usize,
 }
 
 /// The error for acknowledged messages that are missing.
@@ -50,12 +50,12 @@ pub(crate) struct Ledger {
     /// The content of the topic at the end of the run.
     pub(super) stored: BTreeSet<Message>,
     /// The transactional messages that a `read_committed` consumer received.
-    pub(super) committed: BTreeSet<Message>,
+    pub(crate) committed: BTreeSet<Message>,
     pub(super) transactions: Transactions,
     /// Acknowledged topics. The id is unknown if a retry got TOPIC_ALREADY_EXISTS.
-    pub(super) created: BTreeMap<String, Option<Uuid>>,
+    pub(crate) created: BTreeMap<String, Option<Uuid>>,
     /// Each topic's id and smallest ISR, according to a broker.
-    pub(super) described: BTreeMap<String, (Uuid, usize)>,
+    pub(crate) described: BTreeMap<String, (Uuid, usize)>,
     /// The lines that `Entities.java` has listed.
     pub(crate) entities: BTreeSet<String>,
 }
@@ -134,7 +134,7 @@ impl Ledger {
     }
 
     /// Checks that the metadata log and the brokers have each topic with its acknowledged id.
-    pub(super) fn check_topics(&self, in_log: &BTreeMap<String, Uuid>) -> Result<()> {
+    pub(crate) fn check_topics(&self, in_log: &BTreeMap<String, Uuid>) -> Result<()> {
         for (name, acknowledged) in &self.created {
             let id = *in_log.get(name).with_context(|| format!("topic {name} was lost"))?;
             let described = self.described.get(name).map(|&(id, _)| id);

@@ -9,26 +9,20 @@ use std::process::Command;
 use std::thread;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use quorate_admin::block_on;
 use quorate_testkit::{ProcessCluster, TIMEOUT, stdout_of, wait_for};
 use quorate_wire::batch::batches;
-use quorate_wire::message::{
-    AlterPartitionReassignmentsRequest, DeleteTopicState, DeleteTopicsRequest,
-    ReassignablePartition, ReassignableTopic,
-};
 use serde_json::Value;
 
-use crate::monitoring::quorum::create_topic;
+use super::requests::create_topic;
 
 const MESSAGES_PER_ROUND: usize = 20;
-const REQUEST_TIMEOUT_MS: i32 = 60_000;
 
 /// A partition, as a broker describes it to clients.
 #[derive(Debug)]
-pub(super) struct Partition {
-    pub(super) leader: i32,
-    pub(super) replicas: Vec<i32>,
-    pub(super) isr: Vec<i32>,
+pub(crate) struct Partition {
+    pub(crate) leader: i32,
+    pub(crate) replicas: Vec<i32>,
+    pub(crate) isr: Vec<i32>,
 }
 
 /// The acknowledged messages of each topic, in the order of their offsets.
@@ -48,16 +42,16 @@ impl Topics {
     }
 
     /// Adds an existing topic, which must be empty.
-    pub(super) fn track(&mut self, name: &str) {
+    pub(crate) fn track(&mut self, name: &str) {
         self.0.insert(name.to_owned(), Vec::new());
     }
 
-    pub(super) fn forget(&mut self, name: &str) {
+    pub(crate) fn forget(&mut self, name: &str) {
         self.0.remove(name);
     }
 
     /// Expects a topic to have the messages of one in `other`.
-    pub(super) fn expect_copy(&mut self, name: &str, other: &Topics, original: &str) {
+    pub(crate) fn expect_copy(&mut self, name: &str, other: &Topics, original: &str) {
         self.0.insert(name.to_owned(), other.0[original].clone());
     }
 
@@ -76,7 +70,7 @@ impl Topics {
     }
 
     /// Waits until every running broker describes every topic in a way that satisfies `condition`.
-    pub(super) fn wait(
+    pub(crate) fn wait(
         &self,
         cluster: &mut ProcessCluster,
         what: &str,
@@ -95,7 +89,7 @@ impl Topics {
         Ok(())
     }
 
-    pub(super) fn wait_for_full_isrs(&self, cluster: &mut ProcessCluster) -> Result<()> {
+    pub(crate) fn wait_for_full_isrs(&self, cluster: &mut ProcessCluster) -> Result<()> {
         self.wait(cluster, "all replicas to be in sync", |_, partition| {
             partition.leader >= 0 && partition.isr.len() == partition.replicas.len()
         })
@@ -126,39 +120,14 @@ impl Topics {
     }
 
     /// Returns the number of a topic's acknowledged messages that a broker does not have.
-    pub(super) fn missing(&self, cluster: &ProcessCluster, id: i32, name: &str) -> Result<usize> {
+    pub(crate) fn missing(&self, cluster: &ProcessCluster, id: i32, name: &str) -> Result<usize> {
         let acknowledged = self.0.get(name).context("no such topic")?.len();
         Ok(acknowledged.saturating_sub(stored(cluster, id, name)?.len()))
     }
 }
 
-pub(super) fn delete_topic(cluster: &ProcessCluster, name: &str) -> Result<()> {
-    let topics = vec![DeleteTopicState { name: Some(name.to_owned()), ..Default::default() }];
-    let request =
-        DeleteTopicsRequest { topics, timeout_ms: REQUEST_TIMEOUT_MS, ..Default::default() };
-    let response = block_on(cluster.admin().with_timeout(TIMEOUT).send_to_controller(&request))?;
-    ensure!(response.responses.iter().all(|topic| topic.error_code == 0), "{response:?}");
-    Ok(())
-}
-
-pub(super) fn reassign(cluster: &ProcessCluster, name: &str, replicas: &[i32]) -> Result<()> {
-    let partitions =
-        vec![ReassignablePartition { replicas: Some(replicas.to_vec()), ..Default::default() }];
-    let topics =
-        vec![ReassignableTopic { name: name.to_owned(), partitions, ..Default::default() }];
-    let request = AlterPartitionReassignmentsRequest {
-        topics,
-        timeout_ms: REQUEST_TIMEOUT_MS,
-        ..Default::default()
-    };
-    let response = block_on(cluster.admin().with_timeout(TIMEOUT).send_to_controller(&request))?;
-    let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-    ensure!(response.error_code == 0 && partitions.all(|it| it.error_code == 0), "{response:?}");
-    Ok(())
-}
-
 /// Returns the partition of each topic.
-pub(super) fn describe(brokers: &str) -> Result<BTreeMap<String, Partition>> {
+pub(crate) fn describe(brokers: &str) -> Result<BTreeMap<String, Partition>> {
     let output = stdout_of(Command::new("kcat").args(["-L", "-J", "-m", "30", "-b", brokers]))?;
     let listing: Value = serde_json::from_str(&output)?;
     let id = |value: &Value| i32::try_from(value.as_i64()?).ok();
@@ -187,7 +156,7 @@ fn produce(dir: &Path, brokers: &str, name: &str, messages: &mut Vec<String>) ->
 }
 
 /// Lists a broker's segments of a topic, in the order of their offsets.
-pub(super) fn segments(cluster: &ProcessCluster, id: i32, name: &str) -> Result<Vec<PathBuf>> {
+pub(crate) fn segments(cluster: &ProcessCluster, id: i32, name: &str) -> Result<Vec<PathBuf>> {
     let dir = cluster.node(id)?.data().join(format!("{name}-0"));
     if !dir.try_exists()? {
         return Ok(Vec::new());

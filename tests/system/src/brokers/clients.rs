@@ -12,9 +12,9 @@ use quorate_testkit::{Process, Release, TIMEOUT, stdout_of};
 use super::ledger::Ledger;
 
 const SOURCES: [(&str, &str); 3] = [
-    ("Clients.java", include_str!("Clients.java")),
-    ("Entities.java", include_str!("Entities.java")),
-    ("Persistent.java", include_str!("Persistent.java")),
+    ("Clients.java", include_str!("java/Clients.java")),
+    ("Entities.java", include_str!("java/Entities.java")),
+    ("Persistent.java", include_str!("java/Persistent.java")),
 ];
 
 /// The running JVM and its output so far.
@@ -58,7 +58,7 @@ impl Clients {
     }
 
     /// Speeds up the CreateTopics loop, and returns when it is about to send another request.
-    pub(super) fn burst(&mut self) -> Result<()> {
+    pub(crate) fn burst(&mut self) -> Result<()> {
         self.execute("burst")?;
         let created = self.ledger.created.len();
         self.wait("a new topic", |ledger| ledger.created.len() > created)
@@ -132,7 +132,7 @@ impl Clients {
     }
 
     /// Reads output until a condition holds.
-    pub(super) fn wait(&mut self, what: &str, condition: impl Fn(&Ledger) -> bool) -> Result<()> {
+    pub(crate) fn wait(&mut self, what: &str, condition: impl Fn(&Ledger) -> bool) -> Result<()> {
         let (start, timeout) = (Instant::now(), self.timeout);
         while !condition(&self.ledger) {
             ensure!(start.elapsed() < timeout, "timed out after {timeout:?} waiting for {what}");
@@ -167,14 +167,14 @@ pub(crate) fn java_program(
 }
 
 /// Fails if kcat is not installed.
-pub(super) fn require_kcat() -> Result<()> {
+pub(crate) fn require_kcat() -> Result<()> {
     stdout_of(Command::new("kcat").arg("-V"))
         .map(drop)
         .context("this check needs kcat; install it with: apt-get install kcat")
 }
 
 /// Produces and consumes with kcat, which shares no code with the Java clients.
-pub(super) fn kcat(dir: &Path, brokers: &str) -> Result<String> {
+pub(crate) fn kcat(dir: &Path, brokers: &str) -> Result<String> {
     let sent: Vec<String> = (0..100).map(|number| format!("{number:03}")).collect();
     let input = dir.join("kcat.txt");
     fs::write(&input, sent.join("\n") + "\n").with_context(|| input.display().to_string())?;
