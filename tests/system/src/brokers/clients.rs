@@ -1,4 +1,4 @@
-//! The clients of a run: one JVM with `Clients.java`, and kcat.
+//! The clients of a run: one JVM with `java/Clients.java`.
 
 use std::fs;
 use std::path::Path;
@@ -11,11 +11,15 @@ use quorate_testkit::{Process, Release, TIMEOUT, stdout_of};
 
 use super::ledger::Ledger;
 
-const SOURCES: [(&str, &str); 3] = [
+const SOURCES: [(&str, &str); 4] = [
     ("Clients.java", include_str!("java/Clients.java")),
     ("Entities.java", include_str!("java/Entities.java")),
-    ("Persistent.java", include_str!("java/Persistent.java")),
+    ("Topics.java", include_str!("java/Topics.java")),
+    ("Transactions.java", include_str!("java/Transactions.java")),
 ];
+
+/// Producers wait almost as long as the test does.
+const PRODUCER_TIMEOUTS: &str = "delivery.timeout.ms=170000\nmax.block.ms=170000\n";
 
 /// The running JVM and its output so far.
 pub(crate) struct Clients {
@@ -29,10 +33,10 @@ pub(crate) struct Clients {
 impl Clients {
     /// Compiles and starts the program, which then waits for commands.
     pub(crate) fn start(release: &Release, dir: &Path, brokers: &str) -> Result<Clients> {
-        Clients::start_with(release, dir, brokers, "", TIMEOUT)
+        Clients::start_with(release, dir, brokers, PRODUCER_TIMEOUTS, TIMEOUT)
     }
 
-    /// Like [`Clients::start`], with properties that override those of every client.
+    /// Like [`Clients::start`], with these properties for every client instead of longer timeouts.
     pub(crate) fn start_with(
         release: &Release,
         dir: &Path,
@@ -40,10 +44,7 @@ impl Clients {
         properties: &str,
         timeout: Duration,
     ) -> Result<Clients> {
-        let file = dir.join("clients.properties");
-        fs::write(&file, properties).with_context(|| file.display().to_string())?;
-        let mut java = java_program(release, dir, &SOURCES)?;
-        java.args(["Clients", brokers]).arg(file);
+        let mut java = command(release, dir, brokers, properties)?;
         let mut process = Process::start_piped("the clients", &mut java, &dir.join("clients.log"))?;
         let lines = process.stdout_lines()?;
         Ok(Clients { process, lines, timeout, ledger: Ledger::default() })
@@ -55,6 +56,27 @@ impl Clients {
         self.process.check()?;
         self.process.send_line(command)?;
         self.wait(&format!("the client command {command:?}"), |ledger| ledger.done > done)
+    }
+
+    /// Like [`Clients::execute`], but passes the output to `on_line` instead of the ledger, and an
+    /// empty line after each silent second. The timeout applies to each line.
+    pub(crate) fn follow(
+        &mut self,
+        command: &str,
+        mut on_line: impl FnMut(&str) -> Result<()>,
+    ) -> Result<()> {
+        self.process.send_line(command)?;
+        let (mut last, timeout) = (Instant::now(), self.timeout);
+        loop {
+            let line = self.lines.recv_timeout(Duration::from_secs(1)).unwrap_or_default();
+            if line == "done" {
+                return Ok(());
+            }
+            self.process.check()?;
+            on_line(&line)?;
+            last = if line.is_empty() { last } else { Instant::now() };
+            ensure!(last.elapsed() < timeout, "no output of {command:?} for {timeout:?}");
+        }
     }
 
     /// Speeds up the CreateTopics loop, and returns when it is about to send another request.
@@ -81,7 +103,7 @@ impl Clients {
         self.wait("new transactions in every partition", |it| it.transactions.has_delivered(next))
     }
 
-    /// Checks the transactions of `Persistent.java`, which must have stopped.
+    /// Checks the transactions of `start-persistent`, which must have stopped.
     pub(crate) fn verify_transactions(&mut self) -> Result<String> {
         let last = self.ledger.transactions.last_committed;
         let caught_up = self.wait("the group to consume the last transactions", |ledger| {
@@ -143,6 +165,20 @@ impl Clients {
         }
         Ok(())
     }
+}
+
+/// Compiles the program, and returns its command. Further arguments are its first command.
+pub(crate) fn command(
+    release: &Release,
+    dir: &Path,
+    brokers: &str,
+    properties: &str,
+) -> Result<Command> {
+    let file = dir.join("clients.properties");
+    fs::write(&file, properties).with_context(|| file.display().to_string())?;
+    let mut java = java_program(release, dir, &SOURCES)?;
+    java.args(["Clients", brokers]).arg(file);
+    Ok(java)
 }
 
 /// Compiles sources, given by name and text, into `dir`. Returns a command that lacks the class.

@@ -1,4 +1,4 @@
-//! The transactions of `Persistent.java`, and the rules that they must satisfy.
+//! The transactions of the command `start-persistent`, and the rules that they must satisfy.
 //!
 //! Transaction N belongs to producer N modulo [`PRODUCERS`], and writes N to every partition.
 

@@ -5,18 +5,15 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use quorate_admin::block_on;
-use quorate_testkit::{End, NodeSpec, Process, SMALL_JVM, TIMEOUT, stdout_of, wait_for};
+use quorate_testkit::{End, NodeSpec, SMALL_JVM, TIMEOUT, stdout_of, wait_for};
 use quorate_wire::message::{CreatePartitionsRequest, CreatePartitionsTopic};
 
 use super::Setting;
 use super::steps::{Steps, install_line};
-use crate::brokers::clients::java_program;
+use crate::brokers::clients::Clients;
 use crate::brokers::requests::{create_topic, delete_topic};
 use crate::brokers::topics::Topics;
 use crate::secure::pki;
-
-const SOURCE: (&str, &str) =
-    ("Transactions.java", include_str!("../brokers/java/Transactions.java"));
 
 /// With `is_restore`, no metadata log survives, and the backup is from before the internal topics.
 /// One topic has since been created again, and another has grown.
@@ -62,11 +59,9 @@ pub(super) fn run(setting: &Setting<'_>, is_restore: bool) -> Result<()> {
         topics.forget("grown");
         topics.produce(&mut cluster).map(|()| String::new())
     })?;
-    let mut java = java_program(release, &stage.dir, &[SOURCE])?;
-    java.args(["Transactions", &cluster.bootstrap_servers()]);
-    let mut client = Process::start_piped("the client", &mut java, &stage.dir.join("client.log"))?;
-    let lines = client.stdout_lines()?;
-    ensure!(lines.recv_timeout(TIMEOUT)? == "open", "the client has no open transaction");
+    let mut client =
+        Clients::start_with(release, &stage.dir, &cluster.bootstrap_servers(), "", TIMEOUT)?;
+    client.execute("open-transaction")?;
     cluster.kill_all();
 
     stage.step("rebuild the quorum without the broker", || {
@@ -102,8 +97,11 @@ pub(super) fn run(setting: &Setting<'_>, is_restore: bool) -> Result<()> {
         steps.expect(0, &install_line("plan", 11))?;
         cluster.start(11)?;
         cluster.wait_for_broker(11)?;
-        client.send_line("commit")?;
-        let seen = lines.recv_timeout(TIMEOUT)?;
+        let mut seen = String::new();
+        client.follow("commit-transaction", |line| {
+            seen += line;
+            Ok(())
+        })?;
         ensure!(seen == "classic=1 consumer=1 committed open", "the client has read {seen}");
         topics.produce(&mut cluster)?;
         let grown = ["-L", "-t", "grown", "-b", &cluster.bootstrap_servers()];

@@ -15,7 +15,7 @@ use anyhow::{Context, Result, ensure};
 use quorate_testkit::{Process, Release, TIMEOUT, Task, complete_lines, wait_for};
 
 use super::TRANSACTIONS;
-use crate::brokers::clients::java_program;
+use crate::brokers::clients;
 use crate::brokers::ledger::Ledger;
 use crate::size::PER_TOPIC;
 
@@ -82,12 +82,8 @@ impl Producer {
         topics: &[String; 2],
         pause: Duration,
     ) -> Result<Producer> {
-        let mut java = java_program(
-            release,
-            dir,
-            &[("Traffic.java", include_str!("../brokers/java/Traffic.java"))],
-        )?;
-        java.args(["Traffic", brokers, TRANSACTIONS]).args(topics);
+        let mut java = clients::command(release, dir, brokers, "")?;
+        java.args(["traffic", TRANSACTIONS]).args(topics);
         Producer::start("java", vec![java], dir, pause)
     }
 

@@ -1,146 +1,139 @@
 import java.io.BufferedReader;
-import java.io.IOException;
 import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Properties;
-import java.util.Set;
-import java.util.concurrent.ExecutionException;
-import java.util.concurrent.Semaphore;
-import java.util.concurrent.TimeUnit;
+import java.util.function.Consumer;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.Admin;
-import org.apache.kafka.clients.admin.ListTopicsOptions;
-import org.apache.kafka.clients.admin.NewTopic;
-import org.apache.kafka.clients.admin.TopicDescription;
-import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
-import org.apache.kafka.common.errors.InvalidReplicationFactorException;
-import org.apache.kafka.common.errors.TopicExistsException;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 /**
- * A producer, a consumer group and a CreateTopics loop in one JVM.
+ * All Java clients of a test, in one JVM.
  *
- * <p>Reads one command per line from stdin and prints "done" after each. Every observation is one
- * line on stdout, which the caller checks. An unexpected exception ends the process.
+ * <p>The arguments are the bootstrap servers, a file with properties that override those of every
+ * client, and optionally a first command. Reads further commands from stdin, one per line, and
+ * prints "done" after each. Every observation is one line of output, which the caller checks. An
+ * unexpected exception ends the process.
  */
 public final class Clients {
-    static final List<Integer> BROKERS = List.of(11, 12, 13);
     static final int PARTITIONS = 6;
     static final int TIMEOUT_MS = 170_000;
-    private static final Duration POLL = Duration.ofMillis(200);
+    static final Duration POLL = Duration.ofMillis(200);
+    private static final BufferedReader STDIN =
+        new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
+    private static final Properties OVERRIDES = new Properties();
+    private static final List<Thread> WRITERS = new ArrayList<>();
 
-    private String messages = "messages";
-    String transactions = "transactions";
-    private final String bootstrap;
-    /** Settings that override those of every client. */
-    private final Properties overrides = new Properties();
-    private final Admin admin;
-    private final Entities entities;
-    private final Persistent persistent = new Persistent(this);
-    /** The replication factor: one replica on each bootstrap server. */
-    private final short replicas;
-    /** Each permit lets the CreateTopics loop skip one pause. */
-    private final Semaphore burst = new Semaphore(0);
-    volatile boolean writing = true;
-    private final List<Thread> writers = new ArrayList<>();
+    static String bootstrap;
+    static volatile boolean writing = true;
+    private static String messages = "messages";
+    private static Admin admin;
 
-    private Clients(String bootstrap, Path properties) throws IOException {
-        this.bootstrap = bootstrap;
-        try (var reader = Files.newBufferedReader(properties)) {
-            overrides.load(reader);
-        }
-        admin = Admin.create(config(Map.of("default.api.timeout.ms", TIMEOUT_MS)));
-        entities = new Entities(admin);
-        replicas = (short) bootstrap.split(",").length;
-    }
+    private Clients() {}
 
     public static void main(String[] args) {
         spawn(() -> {
-            Clients clients = new Clients(args[0], Path.of(args[1]));
-            var in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
-            for (String line = in.readLine(); line != null; line = in.readLine()) {
-                clients.execute(line);
-                System.out.println("done");
+            bootstrap = args[0];
+            try (var reader = Files.newBufferedReader(Path.of(args[1]))) {
+                OVERRIDES.load(reader);
+            }
+            if (args.length > 2) {
+                execute(Arrays.copyOfRange(args, 2, args.length));
+            }
+            for (String line = STDIN.readLine(); line != null; line = STDIN.readLine()) {
+                execute(line.split(" "));
+                report("done");
             }
             System.exit(0);
         });
     }
 
-    private void execute(String command) throws Exception {
-        String[] words = command.split(" ");
+    private static void execute(String[] words) throws Exception {
         switch (words[0]) {
             case "start" -> start();
             case "start-messages" -> startMessages();
             case "start-persistent" -> startPersistent(words[1], words[2]);
-            case "try-describe" -> persistent.tryDescribe();
-            case "write-to-topics" -> persistent.writeToTopics();
-            case "burst" -> burst.release(4);
+            case "traffic" -> traffic(words[1], List.of(words[2], words[3]));
             case "stop" -> stop();
             case "read" -> read(messages, "stored");
-            case "transact" -> transact();
-            case "read-transactions" -> read(transactions, "committed");
-            case "describe" -> describe();
+            case "read-transactions" -> read(Transactions.topic, "committed");
+            case "transact" -> Transactions.abortAndCommit();
+            case "open-transaction" -> Transactions.open();
+            case "commit-transaction" -> Transactions.commitAndRead();
+            case "burst" -> Topics.BURST.release(4);
+            case "describe" -> Topics.describe();
+            case "try-describe" -> Topics.tryDescribe();
+            case "write-to-topics" -> Topics.writeToEach();
+            case "make", "delete", "churn" -> Topics.change(
+                words[0], words[1], Integer.parseInt(words[2]), Integer.parseInt(words[3]));
             case "populate" ->
-                entities.populate(words[1], Integer.parseInt(words[2]), Integer.parseInt(words[3]));
-            case "probe" -> entities.probe(words[1], words[2]);
-            case "list" -> entities.list(words[1]);
-            default -> throw new IllegalArgumentException("unknown command: " + command);
+                Entities.populate(words[1], Integer.parseInt(words[2]), Integer.parseInt(words[3]));
+            case "probe" -> Entities.probe(words[1], words[2]);
+            case "list" -> Entities.list(words[1]);
+            default -> throw new IllegalArgumentException("unknown command: " + words[0]);
         }
     }
 
-    private void start() throws Exception {
-        for (String topic : List.of(transactions, "kcat")) {
-            create(new NewTopic(topic, PARTITIONS, replicas));
+    /** Starts the messages and a CreateTopics loop. */
+    private static void start() throws Exception {
+        Topics.create(Transactions.topic, PARTITIONS);
+        Topics.create("kcat", PARTITIONS);
+        startMessages();
+        WRITERS.add(spawn(Topics::createSteadily));
+    }
+
+    /** Starts a producer and a group of two consumers. */
+    private static void startMessages() throws Exception {
+        Topics.create(messages, PARTITIONS);
+        WRITERS.add(spawn(Clients::produce));
+        for (int i = 0; i < 2; i++) {
+            subscribe(Map.of("group.id", "group"), List.of(messages), it -> poll(it, "consumed"));
         }
+    }
+
+    /** Starts the messages, and workloads that outlast an outage of the whole cluster. */
+    private static void startPersistent(String topic, String transactions) throws Exception {
+        messages = topic;
+        Transactions.topic = transactions;
+        Topics.create(transactions, PARTITIONS);
         startMessages();
-        writers.add(spawn(this::createTopics));
+        WRITERS.add(spawn(Topics::createSlowly));
+        for (int i = 0; i < Transactions.PRODUCERS; i++) {
+            int id = i;
+            WRITERS.add(spawn(() -> Transactions.writeNumbers(id)));
+            Transactions.startConsumer();
+        }
     }
 
-    private void startMessages() throws Exception {
-        create(new NewTopic(messages, PARTITIONS, replicas));
-        writers.add(spawn(this::produce));
-        spawn(this::consume);
-        spawn(this::consume);
-    }
-
-    private void startPersistent(String messages, String transactions) throws Exception {
-        this.messages = messages;
-        this.transactions = transactions;
-        create(new NewTopic(transactions, PARTITIONS, replicas));
-        startMessages();
-        writers.addAll(persistent.start());
-    }
-
-    private void stop() throws InterruptedException {
+    private static void stop() throws InterruptedException {
         writing = false;
-        for (Thread writer : writers) {
+        for (Thread writer : WRITERS) {
             writer.join();
         }
     }
 
-    private void produce() throws InterruptedException {
+    private static void produce() throws InterruptedException {
         int sent = 0;
         try (var producer = producer(Map.of())) {
             while (writing) {
                 for (int i = 0; i < 5 * PARTITIONS; i++) {
                     int value = sent++;
-                    producer.send(message(messages, value), (metadata, error) -> {
-                        if (error != null) {
-                            fail(error);
-                        }
-                        report("acknowledged", metadata.partition(), metadata.offset(), value);
+                    producer.send(message(messages, value, value), (stored, error) -> {
+                        check(error);
+                        report("acknowledged", stored.partition(), stored.offset(), value);
                     });
                     // A broker takes any sequence number as a producer's first. If it refuses the
                     // first batch of a new partition and takes the second, the first stays refused.
@@ -151,61 +144,48 @@ public final class Clients {
                 Thread.sleep(100);
             }
         }
-        System.out.println("sent " + sent);
+        report("sent", sent);
     }
 
-    private void consume() {
-        try (var consumer = consumer(Map.of("group.id", "group"))) {
-            consumer.subscribe(List.of(messages));
-            while (true) {
-                poll(consumer, "consumed");
+    /**
+     * Sends each remaining line KEY:VALUE of stdin to the next partition, and reports deliveries as
+     * kcat does. Reports number the partitions of the two topics alternately. A consumer group reads
+     * these messages, and another producer commits transactions.
+     */
+    private static void traffic(String transactions, List<String> topics) throws Exception {
+        subscribe(Map.of("group.id", "group"), topics, consumer -> {
+            for (var record : consumer.poll(Duration.ofMillis(100))) {
+                String[] words = record.value().split(" ", 3);
+                if (words[0].equals("java")) {
+                    System.err.println("% Consumed " + words[1]);
+                }
             }
-        }
-    }
-
-    private void createTopics() throws Exception {
-        for (int number = 0; writing; number++) {
-            String name = "topic-" + number;
-            try {
-                create(new NewTopic(name, 1, replicas));
-            } catch (InvalidReplicationFactorException error) {
-                // Automatic placement skips a broker in controlled shutdown, which leaves two.
-                create(new NewTopic(name, Map.of(0, BROKERS)));
+        });
+        Transactions.topic = transactions;
+        spawn(Transactions::measure);
+        try (var producer = producer(Map.of())) {
+            int sent = 0;
+            for (String line = STDIN.readLine(); line != null; line = STDIN.readLine()) {
+                String[] fields = line.split(":", 2);
+                int partition = sent++ % (2 * PARTITIONS);
+                String topic = topics.get(partition % 2);
+                var message = new ProducerRecord<>(topic, partition / 2, fields[0], fields[1]);
+                producer.send(message, (stored, error) -> {
+                    check(error);
+                    System.err.println("% Message delivered to partition " + partition
+                        + " (offset " + stored.offset() + ")");
+                });
+                Transactions.SENT.release();
+                // The first batch of each partition goes alone, as in produce().
+                if (sent == 2 * PARTITIONS) {
+                    producer.flush();
+                }
             }
-            burst.tryAcquire(1, TimeUnit.SECONDS);
-        }
-    }
-
-    void create(NewTopic topic) throws Exception {
-        topic.configs(Map.of("min.insync.replicas", replicas > 1 ? "2" : "1"));
-        try {
-            var id = admin.createTopics(List.of(topic)).topicId(topic.name()).get();
-            System.out.println("created " + topic.name() + " " + id);
-        } catch (ExecutionException error) {
-            if (!(error.getCause() instanceof TopicExistsException)) {
-                throw error.getCause() instanceof Exception cause ? cause : error;
-            }
-            // The caller created it, or the request was retried after its response was lost.
-            System.out.println("exists " + topic.name());
-        }
-    }
-
-    /** Aborts the values 0 to 5, then commits the values 6 to 11. */
-    private void transact() {
-        try (var producer = producer(Map.of("transactional.id", "transaction"))) {
-            producer.initTransactions();
-            producer.beginTransaction();
-            IntStream.range(0, 6).forEach(value -> producer.send(message(transactions, value)));
-            producer.flush();
-            producer.abortTransaction();
-            producer.beginTransaction();
-            IntStream.range(6, 12).forEach(value -> producer.send(message(transactions, value)));
-            producer.commitTransaction();
         }
     }
 
     /** Reads a topic from its beginning to its last stable offset. */
-    private void read(String topic, String event) {
+    private static void read(String topic, String event) {
         List<TopicPartition> partitions =
             IntStream.range(0, PARTITIONS).mapToObj(i -> new TopicPartition(topic, i)).toList();
         try (var consumer = consumer(Map.of("isolation.level", "read_committed"))) {
@@ -217,71 +197,79 @@ public final class Clients {
         }
     }
 
-    /** Prints each topic with its id and the size of its smallest ISR, or 0 without a leader. */
-    void describe() throws Exception {
-        var options = new ListTopicsOptions().listInternal(true);
-        Set<String> names = admin.listTopics(options).names().get();
-        for (TopicDescription topic : admin.describeTopics(names).allTopicNames().get().values()) {
-            int isr = topic.partitions().stream()
-                .mapToInt(p -> p.leader() == null ? 0 : p.isr().size()).min().orElse(0);
-            System.out.println("described " + topic.name() + " " + topic.topicId() + " " + isr);
-        }
+    /** Starts a group member that polls until the process ends. */
+    static void subscribe(Map<String, Object> config, List<String> topics,
+            Consumer<KafkaConsumer<String, String>> poll) {
+        spawn(() -> {
+            var consumer = consumer(config);
+            consumer.subscribe(topics);
+            while (true) {
+                poll.accept(consumer);
+            }
+        });
     }
 
-    KafkaProducer<String, String> producer(Map<String, Object> extra) {
-        Map<String, Object> config = new HashMap<>(extra);
+    static void poll(KafkaConsumer<String, String> consumer, String event) {
+        consumer.poll(POLL).forEach(it -> report(event, it.partition(), it.offset(), it.value()));
+    }
+
+    /** Connects at the first call, so that a measured workload has no admin client beside it. */
+    static synchronized Admin admin() {
+        if (admin == null) {
+            admin = Admin.create(config(Map.of("default.api.timeout.ms", TIMEOUT_MS)));
+        }
+        return admin;
+    }
+
+    static KafkaProducer<String, String> producer(Map<String, Object> extra) {
+        Map<String, Object> config = config(extra);
         config.put("acks", "all");
         config.put("enable.idempotence", true);
-        config.put("delivery.timeout.ms", TIMEOUT_MS);
-        config.put("max.block.ms", TIMEOUT_MS);
-        return new KafkaProducer<>(config(config), new StringSerializer(), new StringSerializer());
+        return new KafkaProducer<>(config, new StringSerializer(), new StringSerializer());
     }
 
-    KafkaConsumer<String, String> consumer(Map<String, Object> extra) {
+    static KafkaConsumer<String, String> consumer(Map<String, Object> extra) {
         Map<String, Object> config = config(extra);
         config.put("auto.offset.reset", "earliest");
         return new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer());
     }
 
-    private Map<String, Object> config(Map<String, Object> extra) {
+    private static Map<String, Object> config(Map<String, Object> extra) {
         Map<String, Object> config = new HashMap<>(extra);
         config.put("bootstrap.servers", bootstrap);
-        overrides.forEach((key, value) -> config.put((String) key, value));
+        OVERRIDES.forEach((key, value) -> config.put((String) key, value));
         return config;
     }
 
-    private static ProducerRecord<String, String> message(String topic, int value) {
-        return new ProducerRecord<>(topic, value % PARTITIONS, null, Integer.toString(value));
+    static ProducerRecord<String, String> message(String topic, int index, Object value) {
+        return new ProducerRecord<>(topic, index % PARTITIONS, null, value.toString());
     }
 
-    static void poll(KafkaConsumer<String, String> consumer, String event) {
-        for (ConsumerRecord<String, String> record : consumer.poll(POLL)) {
-            report(event, record.partition(), record.offset(), Integer.parseInt(record.value()));
-        }
-    }
-
-    private static void report(String event, int partition, long offset, int value) {
-        System.out.println(event + " " + partition + " " + offset + " " + value);
+    static void report(Object... fields) {
+        System.out.println(String.join(" ", Arrays.stream(fields).map(String::valueOf).toList()));
     }
 
     interface Task {
         void run() throws Exception;
     }
 
-    static Thread spawn(Task task) {
+    private static Thread spawn(Task task) {
         Thread thread = new Thread(() -> {
             try {
                 task.run();
             } catch (Throwable error) {
-                fail(error);
+                check(error);
             }
         });
         thread.start();
         return thread;
     }
 
-    private static void fail(Throwable error) {
-        error.printStackTrace();
-        Runtime.getRuntime().halt(1);
+    /** Ends the process if there is an error. */
+    private static void check(Throwable error) {
+        if (error != null) {
+            error.printStackTrace();
+            Runtime.getRuntime().halt(1);
+        }
     }
 }

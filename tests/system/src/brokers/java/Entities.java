@@ -4,6 +4,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.ExecutionException;
 import java.util.stream.IntStream;
+import java.util.stream.Stream;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.admin.ListTopicsOptions;
@@ -35,15 +36,13 @@ final class Entities {
     private static final String PROBE = "probe-";
     private static final int ACLS = 200;
 
-    private final Admin admin;
-    private int probes;
+    private static int probes;
 
-    Entities(Admin admin) {
-        this.admin = admin;
-    }
+    private Entities() {}
 
     /** Creates a topic that is being reassigned, and a user with a quota and ACLs. */
-    void populate(String name, int source, int target) throws Exception {
+    static void populate(String name, int source, int target) throws Exception {
+        Admin admin = Clients.admin();
         var topic = new NewTopic(name, Map.of(0, List.of(source)));
         admin.createTopics(List.of(topic.configs(Map.of("retention.ms", "86400000")))).all().get();
         var move = Optional.of(new NewPartitionReassignment(List.of(target)));
@@ -67,7 +66,7 @@ final class Entities {
     }
 
     /** Logs in with SCRAM. The controller must allow only the topics in the user's ACLs. */
-    void probe(String name, String broker) throws Exception {
+    static void probe(String name, String broker) throws Exception {
         Map<String, Object> config = config("bootstrap.servers", broker);
         config.put("security.protocol", "SASL_PLAINTEXT");
         config.put("sasl.mechanism", "SCRAM-SHA-256");
@@ -89,7 +88,8 @@ final class Entities {
     }
 
     /** Prints one line per entity. The list is incomplete while a broker lags. */
-    void list(String controllers) throws Exception {
+    static void list(String controllers) throws Exception {
+        Admin admin = Clients.admin();
         var names = admin.listTopics(new ListTopicsOptions().listInternal(true)).names().get();
         List<String> topics = names.stream().filter(name -> !name.startsWith(PROBE)).toList();
         try (Admin direct = Admin.create(config("bootstrap.controllers", controllers))) {
@@ -137,10 +137,6 @@ final class Entities {
     }
 
     private static void print(Object... fields) {
-        StringBuilder line = new StringBuilder("entity");
-        for (Object field : fields) {
-            line.append(' ').append(field);
-        }
-        System.out.println(line);
+        Clients.report(Stream.concat(Stream.of("entity"), Stream.of(fields)).toArray());
     }
 }
