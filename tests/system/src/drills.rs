@@ -15,15 +15,14 @@ mod sshd;
 mod steps;
 mod transactions;
 
-use std::process::Command;
-
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::ValueEnum;
 use quorate_testkit::kafka::VERSIONS;
-use quorate_testkit::{NodeSpec, Release, stdout_of};
+use quorate_testkit::{NodeSpec, Release};
 
 pub(crate) use self::remote::CASES;
 use self::restore::BrokerLogs;
+use crate::brokers::kcat;
 use crate::case::{Case, Stage, name_of};
 
 /// Flags of `cargo xtask drills`.
@@ -110,7 +109,7 @@ pub(crate) fn cases(options: &Options) -> Vec<Case> {
 }
 
 fn run(drill: Drill, stage: &Stage, release: &Release) -> Result<String> {
-    stdout_of(Command::new("kcat").arg("-V")).context("install kcat: apt-get install kcat")?;
+    kcat::require()?;
     let setting = &Setting { stage, release };
     let (quorate, java) = (NodeSpec::quorate(), NodeSpec::java(release));
     match drill {

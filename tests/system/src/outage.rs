@@ -24,6 +24,7 @@ use self::brokers::{Brokers, Condition, is_balanced, is_in_sync, lacks_victim};
 use self::processes::{CpuMeter, connection_rank, watch_exit};
 use self::producer::Producer;
 use crate::brokers::requests::create_assigned;
+use crate::brokers::{KafkaCluster, kcat};
 use crate::load::Watch;
 use crate::size::{Connections, Greeting, KEEP_IDLE_CONNECTIONS, PER_TOPIC, Size, placement};
 
@@ -87,7 +88,7 @@ pub struct ClientOutage {
 
 /// Running controllers, brokers and clients.
 pub struct Site {
-    pub cluster: ProcessCluster,
+    pub cluster: KafkaCluster,
     size: Size,
     /// The time between two messages of a producer.
     pause: Duration,
@@ -106,7 +107,7 @@ impl Site {
     /// Starts formatted controllers, the brokers and the clients. Call [`Site::prepare`] next.
     /// The process must have its own mounts, as in [`crate::confine::network_only`].
     pub fn start(
-        mut cluster: ProcessCluster,
+        cluster: ProcessCluster,
         release: &Release,
         size: Size,
         pause: Duration,
@@ -114,16 +115,15 @@ impl Site {
         victim: &NodeSpec,
     ) -> Result<Site> {
         size.reserve_files()?;
+        let mut cluster = KafkaCluster::new(release, cluster);
         start_controllers(&mut cluster)?;
-        for id in BROKERS {
+        cluster.launch_each(&BROKERS, |cluster, id| {
             // Real brokers do not share a disk with each other and with the controllers.
             let data = cluster.dir().join(format!("node-{id}/data"));
             fs::create_dir_all(&data)?;
             stdout_of(Command::new("mount").args(["-t", "tmpfs", "tmpfs"]).arg(data))?;
-            cluster.add_broker(id, if id == VICTIM { victim } else { survivor }.clone())?;
-            cluster.start(id)?;
-        }
-        BROKERS.into_iter().try_for_each(|id| cluster.wait_for_broker(id))?;
+            Ok(if id == VICTIM { victim } else { survivor }.clone())
+        })?;
         for name in COORDINATORS {
             create_assigned(&cluster, name, placement(BROKERS).take(1))?;
         }
@@ -163,8 +163,7 @@ impl Site {
         let (cluster, count) = (&mut self.cluster, all_partitions(self.size));
         start_controllers(cluster)?;
         if !cluster.node(VICTIM)?.is_running() {
-            cluster.replace(VICTIM, victim.clone())?;
-            cluster.start(VICTIM)?;
+            cluster.restart_as(VICTIM, victim.clone())?;
             cluster.wait_for_broker(VICTIM)?;
         }
         wait_for_partitions(cluster, count, "full ISRs", is_in_sync)?;
@@ -263,9 +262,8 @@ impl Site {
     }
 
     fn read_topic(&mut self, index: usize) -> Result<()> {
-        let mut kcat = Command::new("kcat");
-        kcat.args(["-C", "-b", &self.cluster.bootstrap_servers(), "-t", &self.topics[index]]);
-        kcat.args(["-o", "beginning", "-e", "-f", "%p %o %s\n"]);
+        let mut kcat = kcat::consumer(&self.cluster, &self.topics[index]);
+        kcat.args(["-f", "%p %o %s\n"]);
         let log = self.cluster.dir().join("consumer.log");
         let mut consumer = Process::start_piped("the consumer", &mut kcat, &log)?;
         for line in complete_lines(consumer.take_stdout()?) {

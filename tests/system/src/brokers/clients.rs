@@ -201,25 +201,3 @@ pub(crate) fn java_program(
     java.arg("-cp").arg(std::env::join_paths([&release.libs().join("*"), dir])?);
     Ok(java)
 }
-
-/// Fails if kcat is not installed.
-pub(crate) fn require_kcat() -> Result<()> {
-    stdout_of(Command::new("kcat").arg("-V"))
-        .map(drop)
-        .context("this check needs kcat; install it with: apt-get install kcat")
-}
-
-/// Produces and consumes with kcat, which shares no code with the Java clients.
-pub(crate) fn kcat(dir: &Path, brokers: &str) -> Result<String> {
-    let sent: Vec<String> = (0..100).map(|number| format!("{number:03}")).collect();
-    let input = dir.join("kcat.txt");
-    fs::write(&input, sent.join("\n") + "\n").with_context(|| input.display().to_string())?;
-    let topic = ["-b", brokers, "-t", "kcat"];
-    let produce = ["-P", "-X", "enable.idempotence=true", "-l"];
-    stdout_of(Command::new("kcat").args(topic).args(produce).arg(&input))?;
-    let output = stdout_of(Command::new("kcat").args(topic).args(["-C", "-o", "beginning", "-e"]))?;
-    let mut received: Vec<&str> = output.lines().collect();
-    received.sort_unstable();
-    ensure!(received == sent, "kcat produced 000 to 099, but consumed {received:?}");
-    Ok(format!("{} messages", received.len()))
-}

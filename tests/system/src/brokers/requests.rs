@@ -2,10 +2,13 @@
 
 use anyhow::{Result, ensure};
 use quorate_admin::block_on;
+use quorate_metadata::{BROKER_RESOURCE, TOPIC_RESOURCE};
+use quorate_testkit::client::is_retriable;
 use quorate_testkit::{ProcessCluster, TIMEOUT};
 use quorate_wire::message::{
     AlterPartitionReassignmentsRequest, CreatableReplicaAssignment, CreatableTopic,
-    CreateTopicsRequest, DeleteTopicState, DeleteTopicsRequest, ReassignablePartition,
+    CreateTopicsRequest, DeleteTopicState, DeleteTopicsRequest, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResource, IncrementalAlterableConfig, ReassignablePartition,
     ReassignableTopic,
 };
 
@@ -60,6 +63,7 @@ pub(crate) fn delete_topic(cluster: &ProcessCluster, name: &str) -> Result<()> {
     Ok(())
 }
 
+/// Moves partition 0. Unlike Kafka's tool, it accepts a target that is not running.
 pub(crate) fn reassign(cluster: &ProcessCluster, name: &str, replicas: &[i32]) -> Result<()> {
     let partitions =
         vec![ReassignablePartition { replicas: Some(replicas.to_vec()), ..Default::default() }];
@@ -71,7 +75,52 @@ pub(crate) fn reassign(cluster: &ProcessCluster, name: &str, replicas: &[i32]) -
         ..Default::default()
     };
     let response = block_on(cluster.admin().with_timeout(TIMEOUT).send_to_controller(&request))?;
-    let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-    ensure!(response.error_code == 0 && partitions.all(|it| it.error_code == 0), "{response:?}");
+    let results = response.responses.iter().flat_map(|topic| &topic.partitions);
+    ensure!(response.error_code == 0 && results.map(|it| it.error_code).eq([0]), "{response:?}");
+    Ok(())
+}
+
+pub(crate) fn configure_topic(
+    cluster: &ProcessCluster,
+    topic: &str,
+    configs: &[(&str, &str)],
+) -> Result<()> {
+    configure(cluster, TOPIC_RESOURCE, topic, configs.iter().map(|&(key, it)| (key, Some(it))))
+}
+
+/// Sets a dynamic config of one broker, or deletes it.
+pub(crate) fn configure_broker(
+    cluster: &ProcessCluster,
+    id: i32,
+    key: &str,
+    value: Option<&str>,
+) -> Result<()> {
+    configure(cluster, BROKER_RESOURCE, &id.to_string(), [(key, value)].into_iter())
+}
+
+fn configure<'a>(
+    cluster: &ProcessCluster,
+    resource_type: i8,
+    name: &str,
+    configs: impl Iterator<Item = (&'a str, Option<&'a str>)>,
+) -> Result<()> {
+    let configs = configs.map(|(key, value)| IncrementalAlterableConfig {
+        name: key.to_owned(),
+        config_operation: value.is_none().into(),
+        value: value.map(str::to_owned),
+        ..Default::default()
+    });
+    let resources = vec![IncrementalAlterConfigsResource {
+        resource_type,
+        resource_name: name.to_owned(),
+        configs: configs.collect(),
+        ..Default::default()
+    }];
+    let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+    let admin = cluster.admin().with_timeout(TIMEOUT);
+    let response = block_on(admin.send_to_controller_with(&request, |response| {
+        response.responses.iter().any(|it| is_retriable(it.error_code))
+    }))?;
+    ensure!(response.responses.iter().map(|it| it.error_code).eq([0]), "{response:?}");
     Ok(())
 }

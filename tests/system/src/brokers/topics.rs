@@ -1,10 +1,8 @@
-//! The topics of a drill and their acknowledged messages. Every topic has one partition.
-//!
-//! The client is kcat, which starts in milliseconds. Admin requests go to the active controller.
+//! Topics with one partition each, and the messages that kcat has had acknowledged.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::thread;
 
@@ -13,6 +11,7 @@ use quorate_testkit::{ProcessCluster, TIMEOUT, stdout_of, wait_for};
 use quorate_wire::batch::batches;
 use serde_json::Value;
 
+use super::kcat;
 use super::requests::create_topic;
 
 const MESSAGES_PER_ROUND: usize = 20;
@@ -41,6 +40,16 @@ impl Topics {
         Ok(())
     }
 
+    /// Creates a topic `led-by-ID` for each broker to lead. All brokers replicate all of them.
+    pub(crate) fn create_led_by(&mut self, cluster: &ProcessCluster, ids: &[i32]) -> Result<()> {
+        let mut replicas = ids.to_vec();
+        for id in ids {
+            self.create(cluster, &format!("led-by-{id}"), &replicas)?;
+            replicas.rotate_left(1);
+        }
+        Ok(())
+    }
+
     /// Adds an existing topic, which must be empty.
     pub(crate) fn track(&mut self, name: &str) {
         self.0.insert(name.to_owned(), Vec::new());
@@ -59,11 +68,11 @@ impl Topics {
     /// producer id that is handed out twice therefore shows as a failure or as missing messages.
     pub(crate) fn produce(&mut self, cluster: &mut ProcessCluster) -> Result<()> {
         self.wait(cluster, "a leader for every topic", |_, partition| partition.leader >= 0)?;
-        let (dir, brokers) = (cluster.dir(), cluster.bootstrap_servers());
+        let cluster = &*cluster;
         thread::scope(|scope| {
             let topics = self.0.iter_mut();
             let producers: Vec<_> = topics
-                .map(|(name, messages)| scope.spawn(|| produce(dir, &brokers, name, messages)))
+                .map(|(name, messages)| scope.spawn(|| produce(cluster, name, messages)))
                 .collect();
             producers.into_iter().try_for_each(|it| it.join().map_err(|_| anyhow!("a panic"))?)
         })
@@ -99,8 +108,7 @@ impl Topics {
     /// every replica has them on disk. Returns their number.
     pub(crate) fn verify(&self, cluster: &mut ProcessCluster) -> Result<usize> {
         self.wait_for_full_isrs(cluster)?;
-        let brokers = cluster.bootstrap_servers();
-        let partitions = describe(&brokers)?;
+        let partitions = describe(&cluster.bootstrap_servers())?;
         for (name, messages) in &self.0 {
             let expected: Vec<_> = (0..).zip(messages).map(|(n, it)| format!("{n} {it}")).collect();
             for &id in &partitions.get(name).context("a topic has vanished")?.replicas {
@@ -109,8 +117,7 @@ impl Topics {
             }
             // A new leader's high watermark can lag until its followers have fetched.
             let consumed = wait_for(&format!("the messages of {name}"), TIMEOUT, || {
-                let mut kcat = Command::new("kcat");
-                kcat.args(["-C", "-b", &brokers, "-t", name, "-o", "beginning", "-e"]);
+                let mut kcat = kcat::consumer(cluster, name);
                 let output = stdout_of(kcat.args(["-X", "fetch.wait.max.ms=10", "-f", "%o %s\n"]))?;
                 Ok((output.lines().count() >= expected.len()).then_some(output))
             })?;
@@ -143,14 +150,10 @@ pub(crate) fn describe(brokers: &str) -> Result<BTreeMap<String, Partition>> {
     topics.collect::<Option<_>>().with_context(|| format!("kcat printed {output}"))
 }
 
-fn produce(dir: &Path, brokers: &str, name: &str, messages: &mut Vec<String>) -> Result<()> {
+fn produce(cluster: &ProcessCluster, name: &str, messages: &mut Vec<String>) -> Result<()> {
     let numbers = messages.len()..messages.len() + MESSAGES_PER_ROUND;
     let new: Vec<_> = numbers.map(|number| format!("{name}/{number}")).collect();
-    let input = dir.join(format!("{name}.txt"));
-    fs::write(&input, new.join("\n") + "\n")?;
-    let mut kcat = Command::new("kcat");
-    kcat.args(["-P", "-b", brokers, "-t", name, "-X", "enable.idempotence=true", "-l"]).arg(input);
-    stdout_of(&mut kcat).with_context(|| format!("produce to {name}"))?;
+    kcat::produce(cluster, name, &new, &["-X", "enable.idempotence=true"])?;
     messages.extend(new);
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Five controllers and four brokers with mutual TLS, each in a network namespace of its own.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, thread};
@@ -10,13 +10,12 @@ use quorate_admin::{BlockingConnection, Endpoint, block_on};
 use quorate_storage::{RealFs, repair};
 use quorate_testkit::logs::{self, Log};
 use quorate_testkit::pki::Authority;
-use quorate_testkit::{
-    End, NodeSpec, ProcessCluster, Release, SMALL_JVM, matching_lines, wait_for,
-};
+use quorate_testkit::{End, NodeSpec, Release, SMALL_JVM, matching_lines, wait_for};
 
 use super::KAFKA;
 use crate::brokers::clients::Clients;
 use crate::brokers::ledger::PARTITIONS;
+use crate::brokers::{DISKS, KafkaCluster};
 use crate::case::Stage;
 use crate::damage::Damage;
 use crate::interop::audit::check_faults;
@@ -40,8 +39,6 @@ pub(super) const HEAL_AFTER: Duration = Duration::from_secs(90);
 
 /// The limit for each step of a recovery.
 pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(300);
-
-const DISKS: [&str; 2] = ["disk-a", "disk-b"];
 
 const TLS: &str = "listener.security.protocol.map=CONTROLLER:SSL,BROKER:SSL\n\
     ssl.client.auth=required\n";
@@ -68,7 +65,7 @@ const CLIENT: &str = "security.protocol=SSL\n\
     max.block.ms=1800000\n";
 
 pub(super) struct Site {
-    pub(super) cluster: ProcessCluster,
+    pub(super) cluster: KafkaCluster,
     pub(super) binary: PathBuf,
     pub(super) brokers: Vec<i32>,
     pub(super) clients: Clients,
@@ -81,8 +78,6 @@ pub(super) struct Site {
     specs: Specs,
     /// The controllers that may be under repair.
     damaged: BTreeSet<i32>,
-    /// The number of each node's earlier processes.
-    runs: BTreeMap<i32, u32>,
 }
 
 struct Specs {
@@ -101,14 +96,9 @@ impl Specs {
     }
 
     fn broker(&self, id: i32) -> Result<NodeSpec> {
-        let disks = self.disks(id).map(|disk| disk.display().to_string()).join(",");
-        let own = format!("listeners=BROKER://{}:{RAFT_PORT}\nlog.dirs={disks}", host(id)?);
+        let own = format!("listeners=BROKER://{}:{RAFT_PORT}", host(id)?);
         let spec = NodeSpec::broker(&self.release, 3).kafka_opts("-Xmx1g").properties(BROKER);
         self.place(id, spec.properties(KEEP_IDLE_CONNECTIONS).properties(&own))
-    }
-
-    fn disks(&self, broker: i32) -> [PathBuf; 2] {
-        DISKS.map(|disk| self.dir.join(format!("node-{broker}")).join(disk))
     }
 
     /// Brokers use the controllers' port too, because the partitions select packets by it.
@@ -157,19 +147,21 @@ impl Site {
         let Specs { release, authority, dir } = &specs;
         let controllers = CONTROLLERS.into_iter().map(|id| specs.controller(id, false));
         let builder = stage.builder().release(release).initial_voters(3);
-        let mut cluster = builder.controllers(controllers.collect::<Result<Vec<_>>>()?).start()?;
+        let builder = builder.controllers(controllers.collect::<Result<Vec<_>>>()?);
+        let mut cluster = KafkaCluster::new(release, builder.start()?);
         cluster.set_connector(pki::connector(&authority.issue("admin")?, authority.pem())?);
         let brokers =
             Vec::from_iter(BROKERS.into_iter().chain(has_new_broker.then_some(NEW_BROKER)));
         for &id in &brokers {
             network::add(id.try_into()?)?;
-            cluster.add_broker(id, specs.broker(id)?)?;
+            let spec = cluster.on_disks(id, specs.broker(id)?, &DISKS);
+            cluster.add_broker(id, spec)?;
             cluster.start(id)?;
         }
         let properties = CLIENT.to_owned() + &pki::store_properties(dir, 0, authority)?;
         let servers = cluster.bootstrap_servers();
         let clients = Clients::start_with(release, dir, &servers, &properties, RECOVERY_TIMEOUT)?;
-        let (topics, connections, damaged, runs) = Default::default();
+        let (topics, connections, damaged) = Default::default();
         let mut site = Site {
             cluster,
             binary: stage.binary.clone(),
@@ -181,7 +173,6 @@ impl Site {
             rounds_with_plan: 0,
             specs,
             damaged,
-            runs,
         };
         site.wait_for_brokers(&BROKERS)?;
         site.topics = size.create_topics(&site.cluster, BROKERS)?;
@@ -230,23 +221,19 @@ impl Site {
             self.wait_for_controllers()?;
             self.cluster.end(id, End::Terminate)?;
             self.close_log(id)?;
-            self.cluster.replace(id, self.specs.controller(id, to_java)?)?;
-            self.cluster.start(id)?;
+            self.cluster.restart_as(id, self.specs.controller(id, to_java)?)?;
         }
         Ok(())
     }
 
     /// Checks the log of a stopped node, and moves it aside so that each process has its own.
     fn close_log(&mut self, id: i32) -> Result<()> {
-        let log = self.cluster.node(id)?.log();
-        if !log.exists() {
+        if !self.cluster.node(id)?.log().exists() {
             return Ok(());
         }
         self.check_log(id)?;
         self.damaged.remove(&id);
-        let run = self.runs.entry(id).or_default();
-        *run += 1;
-        Ok(fs::rename(&log, log.with_extension(format!("{run:03}.log")))?)
+        self.cluster.rotate_output(id)
     }
 
     fn check_log(&mut self, id: i32) -> Result<()> {
@@ -346,17 +333,18 @@ impl Site {
     /// Checks that the replicas of each partition have the same batches, and that all log
     /// directories are in use.
     fn compare_replicas(&mut self) -> Result<String> {
+        let disks_of = |id| DISKS.map(|name| self.cluster.disk(id, name));
         let mut bytes = 0;
         for topic in &self.topics {
             let mut has_moved = false;
             for name in (0..PARTITIONS).map(|partition| format!("{topic}-{partition}")) {
                 // A broker removes its copy shortly after a move.
                 let disks = wait_for(&format!("three copies of {name}"), RECOVERY_TIMEOUT, || {
-                    let disks = self.brokers.iter().flat_map(|id| self.specs.disks(*id));
+                    let disks = self.brokers.iter().flat_map(|id| disks_of(*id));
                     let disks = Vec::from_iter(disks.filter(|disk| disk.join(&name).exists()));
                     Ok((disks.len() == BROKERS.len()).then_some(disks))
                 })?;
-                has_moved |= self.specs.disks(NEW_BROKER).iter().any(|it| disks.contains(it));
+                has_moved |= disks_of(NEW_BROKER).iter().any(|it| disks.contains(it));
                 let what = format!("the replicas of {name} to end at the same offset");
                 let (replicas, end) = wait_for(&what, RECOVERY_TIMEOUT, || {
                     let replicas = disks.iter().map(|disk| Log::load(&disk.join(&name)));
@@ -369,7 +357,7 @@ impl Site {
             }
             ensure!(has_moved, "no partition of {topic} has moved to the new broker");
         }
-        for disk in BROKERS.into_iter().flat_map(|id| self.specs.disks(id)) {
+        for disk in BROKERS.into_iter().flat_map(disks_of) {
             let mut names = fs::read_dir(&disk)?.flatten().map(|entry| entry.file_name());
             let is_used = names.any(|name| name.to_string_lossy().starts_with(TOPIC_PREFIX));
             ensure!(is_used, "{} has no replica", disk.display());

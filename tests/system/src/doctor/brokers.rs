@@ -3,18 +3,14 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use quorate_admin::block_on;
-use quorate_metadata::{SUSPENDED_LIMIT, TOPIC_RESOURCE};
+use quorate_metadata::SUSPENDED_LIMIT;
 use quorate_testkit::client::{Client, is_retriable};
-use quorate_testkit::{FakeBroker, ProcessCluster, TIMEOUT, Task, free_port, stdout_of, wait_for};
+use quorate_testkit::{FakeBroker, TIMEOUT, Task, free_port, stdout_of, wait_for};
 use quorate_wire::Uuid;
-use quorate_wire::message::{
-    BrokerRegistrationRequest, FetchRequest, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResource, IncrementalAlterableConfig,
-};
+use quorate_wire::message::{BrokerRegistrationRequest, FetchRequest};
 
 use super::quorum::start;
-use crate::brokers::requests::create_topic;
+use crate::brokers::requests::{configure_topic, create_topic};
 use crate::case::Stage;
 use crate::mortal_broker::MortalBroker;
 
@@ -88,9 +84,9 @@ pub(super) fn faults(stage: &Stage) -> Result<()> {
     ensure!(kinds == ["offline-partitions", "fenced-broker"], "{report}");
     failing.resume()?;
 
-    set_retention(&cluster, SUSPENDED_LIMIT)?;
+    configure_topic(&cluster, "orders", &[("retention.ms", SUSPENDED_LIMIT)])?;
     doctor.names(&[("suspended-retention", -1)], &["1 (orders)", "quorate recover cleanup"])?;
-    set_retention(&cluster, "1000")?;
+    configure_topic(&cluster, "orders", &[("retention.ms", "1000")])?;
     doctor.finds_nothing()?;
 
     let mut stranger = Client::new(&cluster);
@@ -117,19 +113,4 @@ pub(super) fn faults(stage: &Stage) -> Result<()> {
         "21 does not support the cluster's feature levels",
     ];
     doctor.names(&[11, 20, 21].map(|id| ("rejected-broker", id)), &texts).map(drop)
-}
-
-fn set_retention(cluster: &ProcessCluster, value: &str) -> Result<()> {
-    let (name, value) = ("retention.ms".to_owned(), Some(value.to_owned()));
-    let resources = vec![IncrementalAlterConfigsResource {
-        resource_type: TOPIC_RESOURCE,
-        resource_name: "orders".to_owned(),
-        configs: vec![IncrementalAlterableConfig { name, value, ..Default::default() }],
-        ..Default::default()
-    }];
-    let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
-    block_on(cluster.admin().send_to_controller_with(&request, |response| {
-        response.responses.iter().any(|result| result.error_code != 0)
-    }))?;
-    Ok(())
 }

@@ -38,7 +38,7 @@ pub(super) fn change_all(setting: &Setting<'_>) -> Result<()> {
             // A controlled shutdown needs a controller, and the broker cannot find one.
             site.cluster.end(id, End::Kill)?;
             site.reconfigure(&[], &NodeSpec::quorate())?;
-            site.start_brokers(&[id])?;
+            site.cluster.start_brokers(&[id])?;
         }
         Ok(String::new())
     })?;

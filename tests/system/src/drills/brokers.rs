@@ -1,15 +1,15 @@
 //! Recoveries with a broker that is stale or late.
 
 use std::fs::{self, File};
-use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Result, ensure};
-use quorate_testkit::{End, NodeSpec, TIMEOUT, contents, run, stdout_of, wait_for};
+use quorate_testkit::{End, NodeSpec, TIMEOUT, contents, run, wait_for};
 
 use super::Setting;
 use super::site::Site;
 use super::steps::{Steps, install_line, items};
+use crate::brokers::kcat;
 use crate::brokers::requests::{create_assigned, delete_topic, reassign};
 use crate::brokers::topics::describe;
 
@@ -56,7 +56,7 @@ pub(super) fn stale(setting: &Setting<'_>) -> Result<()> {
         let report = steps.install(&dry_run, "plan", "lost-metadata", &[11, 12, 13, 1, 2, 3])?;
         ensure!(report["suspended"].as_array().is_some_and(Vec::is_empty), "{report:#}");
         site.cluster.start_controllers()?;
-        site.start_brokers(&[13, 11, 12])?;
+        site.cluster.start_brokers(&[13, 11, 12])?;
         let topics = describe(&site.cluster.bootstrap_servers())?;
         ensure!(!topics.contains_key("erased"), "a deleted topic has returned");
         ensure!(topics.get("moved").is_some_and(|it| it.replicas == [11, 12]), "{topics:?}");
@@ -69,15 +69,12 @@ pub(super) fn stale(setting: &Setting<'_>) -> Result<()> {
 pub(super) fn late(setting: &Setting<'_>) -> Result<()> {
     let mut site = Site::start(setting, vec![NodeSpec::quorate()], &[11, 12])?;
     let steps = Steps { stage: setting.stage, security: "" };
-    let dir = &setting.stage.dir;
     site.step("write messages that only one broker has", |Site { cluster, topics, .. }| {
         topics.wait(cluster, "preferred leaders", |_, it| it.leader == it.replicas[0])?;
         steps.connect(cluster, "backup --output backup")?;
         create_assigned(cluster, "late", [vec![12], vec![12], vec![11]].into_iter())?;
-        fs::write(dir.join("late.txt"), "only\n")?;
         for partition in ["0", "1", "2"] {
-            let mut kcat = late_partition(&cluster.bootstrap_servers(), partition);
-            stdout_of(kcat.args(["-P", "-l"]).arg(dir.join("late.txt")))?;
+            kcat::produce(cluster, "late", &["only".to_owned()], &["-p", partition])?;
         }
         cluster.end(12, End::Terminate)?;
         topics.wait(cluster, "the ISRs to shrink", |_, partition| partition.isr == [11])?;
@@ -110,7 +107,7 @@ pub(super) fn late(setting: &Setting<'_>) -> Result<()> {
     site.step("a partition waits for the late broker", |site| {
         steps.install(&format!("{dry_run} --wait-for-broker 11"), "first", risks, &[12, 1])?;
         site.cluster.start_controllers()?;
-        site.start_brokers(&[12])?;
+        site.cluster.start_brokers(&[12])?;
         site.topics.wait(&mut site.cluster, "one offline partition", |name, it| {
             it.leader == if name == "led-by-11" { -1 } else { 12 }
         })?;
@@ -122,18 +119,12 @@ pub(super) fn late(setting: &Setting<'_>) -> Result<()> {
         let dry_run = steps.dry_run(&site.cluster, origin, &[11, 12])?;
         steps.install(&dry_run, "second", "rebuilt-topics", &[11, 12, 1])?;
         site.cluster.start_controllers()?;
-        site.start_brokers(&[12, 11])?;
-        let mut kcat = late_partition(&site.cluster.bootstrap_servers(), "2");
-        kcat.args(["-C", "-o", "beginning", "-e"]);
+        site.cluster.start_brokers(&[12, 11])?;
+        let mut kcat = kcat::consumer(&site.cluster, "late");
+        kcat.args(["-p", "2"]);
         wait_for("the message of late-2", TIMEOUT, || {
             Ok((run(&mut kcat, TIMEOUT)?.stdout == b"only\n").then(String::new))
         })
     })?;
     site.verify("new")
-}
-
-fn late_partition(brokers: &str, partition: &str) -> Command {
-    let mut kcat = Command::new("kcat");
-    kcat.args(["-b", brokers, "-t", "late", "-p", partition]);
-    kcat
 }

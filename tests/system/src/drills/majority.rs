@@ -30,8 +30,8 @@ pub(super) fn lose_disks(setting: &Setting<'_>, controller: NodeSpec) -> Result<
     site.step("run the runbook", |site| recover(setting, site))?;
     site.step("start the brokers", |site| {
         // The stale replica gets the first chance to lead.
-        site.start_brokers(&[11])?;
-        site.start_brokers(&[12])?;
+        site.cluster.start_brokers(&[11])?;
+        site.cluster.start_brokers(&[12])?;
         let topics = describe(&site.cluster.bootstrap_servers())?;
         ensure!(!topics.contains_key("lost"), "the drill lost no metadata");
         Ok(String::new())

@@ -9,9 +9,10 @@ use quorate_testkit::{End, NodeSpec, ProcessCluster, TIMEOUT, stdout_of, wait_fo
 use serde_json::json;
 
 use super::Setting;
-use super::retention::{Configs, MESSAGES, configure, count, produce};
+use super::retention::{Configs, MESSAGES, count, produce};
 use super::steps::{Steps, items};
-use crate::brokers::requests::create_topic;
+use crate::brokers::KafkaCluster;
+use crate::brokers::requests::{configure_topic, create_topic};
 use crate::brokers::topics::{Topics, describe, segments};
 use crate::interop::audit::check_faults;
 
@@ -49,13 +50,13 @@ pub(super) fn run(setting: &Setting<'_>) -> Result<()> {
     let steps = Steps { stage, security: "" };
     let voters = vec![NodeSpec::quorate().through_launcher(); 3];
     let builder = stage.builder().release(release).properties(REMOTE_STORAGE);
-    let cluster = &mut builder.controllers(voters).start()?;
+    let cluster = &mut KafkaCluster::new(release, builder.controllers(voters).start()?);
     let topics = &mut Topics::default();
     stage.step("start the cluster", || {
         cluster.launch_brokers(&BROKERS, &broker(setting)?)?;
         for (name, configs) in LOOKALIKES {
             create_topic(cluster, name, 1, &[11])?;
-            configure(cluster, name, configs)?;
+            configure_topic(cluster, name, configs)?;
         }
         // A broker that has this topic has applied the configs.
         topics.create(cluster, "torn", &BROKERS)?;
@@ -86,7 +87,7 @@ fn broker(Setting { stage, release }: &Setting<'_>) -> Result<NodeSpec> {
     Ok(NodeSpec::broker(release, 1).properties(&[REMOTE_STORAGE, BROKER, &paths].join("\n")))
 }
 
-fn recover(steps: Steps<'_>, cluster: &mut ProcessCluster, topics: &mut Topics) -> Result<()> {
+fn recover(steps: Steps<'_>, cluster: &mut KafkaCluster, topics: &mut Topics) -> Result<()> {
     steps.stage.step("tear the leader's replica, and leave only a stale voter", || {
         cluster.wait_for_voters()?;
         cluster.end(3, End::Terminate)?;
@@ -119,8 +120,7 @@ fn recover(steps: Steps<'_>, cluster: &mut ProcessCluster, topics: &mut Topics) 
         let damaged = items(&report, "damaged-replicas");
         ensure!(matches!(damaged[..], [it] if it.starts_with("torn-0")), "{report:#}");
         cluster.start_controllers()?;
-        BROKERS.into_iter().try_for_each(|id| cluster.start(id))?;
-        BROKERS.into_iter().try_for_each(|id| cluster.wait_for_broker(id))?;
+        cluster.start_brokers(&BROKERS)?;
         let messages = topics.verify(cluster)?;
         steps.connect(cluster, "recover cleanup --plan first --execute")?;
         let findings = steps.connect(cluster, "doctor")?["findings"].to_string();
@@ -129,7 +129,7 @@ fn recover(steps: Steps<'_>, cluster: &mut ProcessCluster, topics: &mut Topics) 
     })
 }
 
-fn restore(steps: Steps<'_>, cluster: &mut ProcessCluster, topics: &mut Topics) -> Result<()> {
+fn restore(steps: Steps<'_>, cluster: &mut KafkaCluster, topics: &mut Topics) -> Result<()> {
     steps.stage.step("turn on tiering after a backup, and leave a broker behind", || {
         create_topic(cluster, "tiered-old", 1, &[11])?;
         steps.connect(cluster, "broker demote 12")?;
@@ -137,7 +137,7 @@ fn restore(steps: Steps<'_>, cluster: &mut ProcessCluster, topics: &mut Topics) 
         create_topic(cluster, "tiered-new", 1, &[11])?;
         let checkpoint = cluster.node(11)?.data().join("log-start-offset-checkpoint");
         for name in TIERED {
-            configure(cluster, name, TIERING)?;
+            configure_topic(cluster, name, TIERING)?;
             wait_for(&format!("{name} to be tiered"), TIMEOUT, || {
                 Ok(fs::read_to_string(&checkpoint)?.contains(name).then_some(()))
             })?;
@@ -164,15 +164,13 @@ fn restore(steps: Steps<'_>, cluster: &mut ProcessCluster, topics: &mut Topics) 
         )?;
         ensure!(report["tiered"] == json!(TIERED), "{report:#}");
         cluster.start_controllers()?;
-        cluster.start(12)?;
-        cluster.wait_for_broker(12)?;
+        cluster.start_brokers(&[12])?;
         topics.wait(cluster, "offline partitions", |_, partition| partition.leader == -1)?;
-        cluster.start(11)?;
-        cluster.wait_for_broker(11)?;
+        cluster.start_brokers(&[11])?;
         Ok(format!("{} messages on every replica", topics.verify(cluster)?))
     })?;
     steps.stage.step("repeat the lost changes, and read the remote messages", || {
-        TIERED.into_iter().try_for_each(|name| configure(cluster, name, TIERING))?;
+        TIERED.into_iter().try_for_each(|name| configure_topic(cluster, name, TIERING))?;
         steps.connect(cluster, "recover cleanup --plan second --execute")?;
         for name in TIERED {
             offload(cluster, name)?;

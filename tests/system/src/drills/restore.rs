@@ -75,10 +75,10 @@ pub(super) fn after_changes(
         Ok(format!("{}; {summary}", runbook.finish(ONE_COMMAND)?))
     })?;
     site.step("start the stale broker first", |site| {
-        site.start_brokers(&[11])?;
+        site.cluster.start_brokers(&[11])?;
         let topics = describe(&site.cluster.bootstrap_servers())?;
         ensure!(topics.values().all(|it| it.leader != 11), "a stale replica leads: {topics:?}");
-        site.start_brokers(&[12])?;
+        site.cluster.start_brokers(&[12])?;
         Ok(String::new())
     })?;
     site.topics.track("deleted");

@@ -1,20 +1,15 @@
 //! A restore of configs that would delete the messages which later configs have kept.
 
 use std::fs;
-use std::process::Command;
 
 use anyhow::{Result, ensure};
-use quorate_admin::block_on;
-use quorate_metadata::TOPIC_RESOURCE;
 use quorate_testkit::{NodeSpec, ProcessCluster, SMALL_JVM, TIMEOUT, stdout_of, wait_for};
-use quorate_wire::message::{
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResource, IncrementalAlterableConfig,
-};
 use serde_json::json;
 
 use super::Setting;
 use super::steps::Steps;
-use crate::brokers::requests::create_topic;
+use crate::brokers::requests::{configure_topic, create_topic};
+use crate::brokers::{KafkaCluster, kcat};
 
 /// The default retention is in the broker's file, which no plan sees.
 const BROKER: &str = "log.retention.ms=1000\nlog.retention.check.interval.ms=300\n\
@@ -41,18 +36,18 @@ pub(super) const MESSAGES: usize = 10 * ROUNDS;
 pub(super) fn run(setting: &Setting<'_>) -> Result<()> {
     let Setting { stage, release } = setting;
     let steps = Steps { stage, security: "" };
-    let builder = stage.builder().release(release).properties(SMALL_JVM);
-    let cluster = &mut builder.controllers([NodeSpec::quorate()]).start()?;
-    cluster.launch_brokers(&[11], &NodeSpec::broker(release, 1).properties(BROKER))?;
+    let builder = stage.builder().properties(SMALL_JVM).controllers([NodeSpec::quorate()]);
+    let broker = NodeSpec::broker(release, 1).properties(BROKER);
+    let cluster = &mut KafkaCluster::with_brokers(builder, release, &[11], &broker)?;
     let both = |name: &str| [name.to_owned(), format!("{name}-twin")];
     stage.step("change the configs after a backup", || {
         for (name, configs) in TOPICS.iter().flat_map(|it| both(it.0).map(|name| (name, it.1))) {
             create_topic(cluster, &name, 1, &[11])?;
-            configure(cluster, &name, configs)?;
+            configure_topic(cluster, &name, configs)?;
         }
         steps.connect(cluster, "backup --output backup")?;
         for (name, configs) in TOPICS.iter().flat_map(|it| both(it.0).map(|name| (name, it.2))) {
-            configure(cluster, &name, configs)?;
+            configure_topic(cluster, &name, configs)?;
         }
         // A broker that has this topic has applied the configs.
         create_topic(cluster, "later", 1, &[11])?;
@@ -66,8 +61,7 @@ pub(super) fn run(setting: &Setting<'_>) -> Result<()> {
         let dry_run = steps.dry_run(cluster, "restore --backup backup", &[11])?;
         steps.install(&dry_run, "plan", "lost-metadata,newer-metadata,rebuilt-topics", &[11, 1])?;
         cluster.start_controllers()?;
-        cluster.start(11)?;
-        cluster.wait_for_broker(11).map(|()| String::new())
+        cluster.start_brokers(&[11]).map(|()| String::new())
     })?;
     stage.step("only the resumed twins lose messages", || {
         for (name, ..) in TOPICS {
@@ -84,7 +78,7 @@ pub(super) fn run(setting: &Setting<'_>) -> Result<()> {
         Ok(String::new())
     })?;
     stage.step("repeat the lost changes, and resume", || {
-        TOPICS.iter().try_for_each(|(name, _, configs)| configure(cluster, name, configs))?;
+        TOPICS.iter().try_for_each(|(name, _, configs)| configure_topic(cluster, name, configs))?;
         let report = steps.connect(cluster, "recover cleanup --plan plan --execute")?;
         ensure!(report["topics"].as_array().is_some_and(|it| it.len() == 3), "{report:#}");
         let left = steps.connect(cluster, "recover cleanup --plan plan")?;
@@ -104,43 +98,18 @@ pub(super) fn run(setting: &Setting<'_>) -> Result<()> {
     })
 }
 
-pub(super) fn configure(cluster: &ProcessCluster, topic: &str, configs: Configs) -> Result<()> {
-    let configs = configs.iter().map(|(name, value)| IncrementalAlterableConfig {
-        name: (*name).to_owned(),
-        value: Some((*value).to_owned()),
-        ..Default::default()
-    });
-    let resources = vec![IncrementalAlterConfigsResource {
-        resource_type: TOPIC_RESOURCE,
-        resource_name: topic.to_owned(),
-        configs: configs.collect(),
-        ..Default::default()
-    }];
-    let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
-    let admin = cluster.admin().with_timeout(TIMEOUT);
-    let response = block_on(admin.send_to_controller_with(&request, |_| false))?;
-    ensure!(response.responses.iter().all(|it| it.error_code == 0), "{response:?}");
-    Ok(())
-}
-
 /// Each round gets a segment. Only the compacted topics have distinct keys.
 pub(super) fn produce(cluster: &ProcessCluster, topic: &str) -> Result<()> {
-    let (input, is_distinct) = (cluster.dir().join("input.txt"), topic.starts_with("compacted"));
+    let is_distinct = topic.starts_with("compacted");
     for round in 0..ROUNDS {
         let keys = (0..MESSAGES / ROUNDS).map(|n| if is_distinct { 100 * round + n } else { 0 });
-        fs::write(&input, keys.map(|key| format!("{key}:value\n")).collect::<Vec<_>>().concat())?;
-        stdout_of(kcat(cluster, topic).args(["-P", "-K:", "-l"]).arg(&input))?;
+        let messages: Vec<_> = keys.map(|key| format!("{key}:value")).collect();
+        kcat::produce(cluster, topic, &messages, &["-K:"])?;
     }
     Ok(())
 }
 
 pub(super) fn count(cluster: &ProcessCluster, topic: &str) -> Result<usize> {
-    let consume = ["-C", "-o", "beginning", "-e", "-X", "fetch.wait.max.ms=10"];
-    Ok(stdout_of(kcat(cluster, topic).args(consume))?.lines().count())
-}
-
-fn kcat(cluster: &ProcessCluster, topic: &str) -> Command {
-    let mut kcat = Command::new("kcat");
-    kcat.args(["-b", &cluster.bootstrap_servers(), "-t", topic]);
-    kcat
+    let mut kcat = kcat::consumer(cluster, topic);
+    Ok(stdout_of(kcat.args(["-X", "fetch.wait.max.ms=10"]))?.lines().count())
 }

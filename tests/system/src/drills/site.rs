@@ -7,12 +7,13 @@ use quorate_testkit::{End, Node, NodeSpec, ProcessCluster, SMALL_JVM, free_port}
 
 use super::Setting;
 use super::runbook::{Runbook, Variables};
+use crate::brokers::KafkaCluster;
 use crate::brokers::topics::Topics;
 use crate::interop::audit::check_faults;
 
 pub(super) struct Site<'a> {
     setting: &'a Setting<'a>,
-    pub(super) cluster: ProcessCluster,
+    pub(super) cluster: KafkaCluster,
     pub(super) topics: Topics,
     pub(super) brokers: Vec<i32>,
 }
@@ -26,16 +27,14 @@ impl<'a> Site<'a> {
     ) -> Result<Site<'a>> {
         let builder = setting.stage.builder().release(setting.release);
         let cluster = builder.properties(SMALL_JVM).controllers(controllers).format()?;
+        let cluster = KafkaCluster::new(setting.release, cluster);
         let mut site =
             Site { setting, cluster, topics: Topics::default(), brokers: brokers.into() };
         site.step("start the cluster", |site| {
             site.cluster.start_controllers()?;
-            site.cluster.launch_brokers(brokers, &site.broker_spec())?;
-            let mut replicas = brokers.to_vec();
-            for id in brokers {
-                site.topics.create(&site.cluster, &format!("led-by-{id}"), &replicas)?;
-                replicas.rotate_left(1);
-            }
+            let spec = site.broker_spec();
+            site.cluster.launch_brokers(brokers, &spec)?;
+            site.topics.create_led_by(&site.cluster, brokers)?;
             site.topics.produce(&mut site.cluster)?;
             site.topics.wait_for_full_isrs(&mut site.cluster)?;
             Ok(String::new())
@@ -79,15 +78,10 @@ impl<'a> Site<'a> {
         let stopped = self.cluster.nodes().filter(|node| !node.is_running());
         for id in stopped.map(|node| node.id).collect::<Vec<_>>() {
             let is_broker = self.brokers.contains(&id);
-            self.cluster
-                .replace(id, if is_broker { self.broker_spec() } else { controller.clone() })?;
+            let spec = if is_broker { self.broker_spec() } else { controller.clone() };
+            self.cluster.replace(id, spec)?;
         }
         Ok(())
-    }
-
-    pub(super) fn start_brokers(&mut self, ids: &[i32]) -> Result<()> {
-        ids.iter().try_for_each(|&id| self.cluster.start(id))?;
-        ids.iter().try_for_each(|&id| self.cluster.wait_for_broker(id))
     }
 
     /// Runs the steps that `recover` and `restore` have in common, from the inventories to the

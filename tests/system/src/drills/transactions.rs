@@ -1,7 +1,6 @@
 //! A static quorum with mutual TLS is lost while a transaction is open.
 
 use std::fs;
-use std::process::Command;
 
 use anyhow::{Result, ensure};
 use quorate_admin::block_on;
@@ -13,6 +12,7 @@ use super::steps::{Steps, install_line};
 use crate::brokers::clients::Clients;
 use crate::brokers::requests::{create_topic, delete_topic};
 use crate::brokers::topics::Topics;
+use crate::brokers::{KafkaCluster, kcat};
 use crate::secure::pki;
 
 /// With `is_restore`, no metadata log survives, and the backup is from before the internal topics.
@@ -21,7 +21,8 @@ pub(super) fn run(setting: &Setting<'_>, is_restore: bool) -> Result<()> {
     let Setting { stage, release } = setting;
     let steps = Steps { stage, security: "--command-config admin.properties" };
     let builder = stage.builder().release(release).static_voters(true).properties(SMALL_JVM);
-    let (mut cluster, ca) = pki::format(builder, &stage.dir, vec![NodeSpec::quorate(); 3])?;
+    let (cluster, ca) = pki::format(builder, &stage.dir, vec![NodeSpec::quorate(); 3])?;
+    let mut cluster = KafkaCluster::new(release, cluster);
     let admin = pki::store_properties(&stage.dir, 0, &ca)?;
     fs::write(stage.dir.join("admin.properties"), format!("security.protocol=SSL\n{admin}"))?;
     let broker =
@@ -95,8 +96,7 @@ pub(super) fn run(setting: &Setting<'_>, is_restore: bool) -> Result<()> {
     }
     stage.step("commit the transaction, and read", || {
         steps.expect(0, &install_line("plan", 11))?;
-        cluster.start(11)?;
-        cluster.wait_for_broker(11)?;
+        cluster.start_brokers(&[11])?;
         let mut seen = String::new();
         client.follow("commit-transaction", |line| {
             seen += line;
@@ -104,8 +104,7 @@ pub(super) fn run(setting: &Setting<'_>, is_restore: bool) -> Result<()> {
         })?;
         ensure!(seen == "classic=1 consumer=1 committed open", "the client has read {seen}");
         topics.produce(&mut cluster)?;
-        let grown = ["-L", "-t", "grown", "-b", &cluster.bootstrap_servers()];
-        let grown = stdout_of(Command::new("kcat").args(grown))?;
+        let grown = stdout_of(kcat::command(&cluster, "grown").arg("-L"))?;
         ensure!(grown.contains("with 2 partitions"), "{grown}");
         Ok(format!("{seen}, and {} messages", topics.verify(&mut cluster)?))
     })

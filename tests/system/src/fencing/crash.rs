@@ -5,12 +5,14 @@ use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::{
-    End, Node, NodeSpec, Process, SMALL_JVM, Signal, TIMEOUT, free_port, matching_lines, wait_for,
+    End, Node, NodeSpec, Process, SMALL_JVM, TIMEOUT, free_port, matching_lines, wait_for,
 };
 
 use super::site::{BROKERS, OBSERVATION, Site};
 use super::steady::{admit_probes, pause_for, reject_probes};
+use crate::brokers::KafkaCluster;
 use crate::brokers::observe::{self, EarlyFencings};
+use crate::brokers::requests::configure_broker;
 use crate::interop::history::History;
 use crate::network::Reject;
 
@@ -20,17 +22,17 @@ const DEMOTED: &str = "quorate.demoted";
 
 pub(super) fn kill(site: &mut Site<'_>) -> Result<String> {
     let id = BROKERS[0];
-    fence(site, id, "refused", |site| site.cluster.end(id, End::Kill))?;
+    fence(site, id, "refused", |cluster| cluster.end(id, End::Kill))?;
     site.produce()?;
     restart(site, id)
 }
 
 pub(super) fn kill_with_controller(site: &mut Site<'_>) -> Result<String> {
     let (id, leader) = (BROKERS[1], site.cluster.wait_for_voters()?.leader);
-    fence(site, id, "refused", |site| {
+    fence(site, id, "refused", |cluster| {
         // The controller dies first, so that its successor has to find the proof.
-        site.cluster.end(leader, End::Kill)?;
-        site.cluster.end(id, End::Kill)
+        cluster.end(leader, End::Kill)?;
+        cluster.end(id, End::Kill)
     })?;
     site.produce()?;
     site.cluster.start(leader)?;
@@ -43,7 +45,7 @@ pub(super) fn kill_behind_firewall(site: &mut Site<'_>) -> Result<String> {
     site.restart_controllers(LONG_SESSION)?;
     // This evidence counts only after a heartbeat to the present leader.
     thread::sleep(OBSERVATION);
-    fence(site, id, "disconnected", |site| site.cluster.end(id, End::Kill))?;
+    fence(site, id, "disconnected", |cluster| cluster.end(id, End::Kill))?;
     Ok(format!("{}, {}", restart(site, id)?, admit_probes()?))
 }
 
@@ -67,10 +69,10 @@ pub(super) fn duplicate(site: &mut Site<'_>) -> Result<String> {
     };
     wait_for_rejection(&second)?;
     // A paused broker sends nothing, but it will serve again.
-    site.cluster.process(id)?.signal(Signal::STOP)?;
+    site.cluster.pause(id)?;
     thread::sleep(OBSERVATION);
     let rejections = wait_for_rejection(&second)?;
-    site.cluster.process(id)?.signal(Signal::CONT)?;
+    site.cluster.resume(id)?;
     second.end(End::Kill)?;
     Ok(format!("rejected {rejections} times, also during a pause of the first"))
 }
@@ -79,11 +81,11 @@ pub(super) fn false_alarm(site: &mut Site<'_>) -> Result<String> {
     let id = BROKERS[1];
     site.restart_controllers(&format!("{LONG_SESSION}\nquorate.broker.silence.timeout.ms=1500"))?;
     thread::sleep(OBSERVATION);
-    let epoch = site.history.update(&mut site.cluster)?.broker(id)?.epoch;
-    fence(site, id, "silent", |site| site.cluster.process(id)?.signal(Signal::STOP))?;
-    site.cluster.process(id)?.signal(Signal::CONT)?;
+    let epoch = site.cluster.read_log()?.broker(id)?.epoch;
+    fence(site, id, "silent", |cluster| cluster.pause(id))?;
+    site.cluster.resume(id)?;
     site.wait_until_whole()?;
-    let now = site.history.broker(id)?.epoch;
+    let now = site.cluster.history.broker(id)?.epoch;
     ensure!(now == epoch, "broker {id} registered again: its epoch {epoch} became {now}");
     wait_for("a controller to log the false alarm", TIMEOUT, || {
         Ok(observe::reports(&site.cluster, "broker is alive after an early fencing", id)?.pop())
@@ -101,30 +103,30 @@ pub(super) fn false_alarm(site: &mut Site<'_>) -> Result<String> {
 pub(super) fn java_successor(site: &mut Site<'_>) -> Result<String> {
     let (killed, demoted, java) = (BROKERS[0], BROKERS[2], 3);
     site.cluster.end(java, End::Terminate)?;
-    ensure!(leads(&site.history, demoted), "broker {demoted} has no leadership to give up");
-    site.configure(demoted, DEMOTED, Some("true"))?;
-    site.wait("the demoted broker to lead nothing", |history| !leads(history, demoted))?;
-    ensure!(site.history.is_in_sync(), "the demotion has shrunk an ISR");
+    ensure!(leads(&site.cluster.history, demoted), "broker {demoted} has no leadership to give up");
+    configure_broker(&site.cluster, demoted, DEMOTED, Some("true"))?;
+    site.cluster.wait("the demoted broker to lead nothing", |history| !leads(history, demoted))?;
+    ensure!(site.cluster.history.is_in_sync(), "the demotion has shrunk an ISR");
     site.wait_until_whole()?;
-    fence(site, killed, "refused", |site| site.cluster.end(killed, End::Kill))?;
-    ensure!(!leads(&site.history, demoted), "the demoted broker was elected");
+    fence(site, killed, "refused", |cluster| cluster.end(killed, End::Kill))?;
+    ensure!(!leads(&site.cluster.history, demoted), "the demoted broker was elected");
 
-    let spec = NodeSpec::java(&site.release).properties(SMALL_JVM).properties(LONG_SESSION);
-    site.cluster.replace(java, spec)?;
-    site.cluster.start(java)?;
+    let spec = NodeSpec::java(&site.cluster.release).properties(SMALL_JVM).properties(LONG_SESSION);
+    site.cluster.restart_as(java, spec)?;
     site.cluster.elect(java)?;
     site.produce()?;
     restart(site, killed)?;
     site.produce()?;
-    let registration = site.history.broker(killed)?.epoch;
-    let entry = site.history.entries.iter().find(|it| it.offset == registration);
+    let registration = site.cluster.history.broker(killed)?.epoch;
+    let entry = site.cluster.history.entries.iter().find(|it| it.offset == registration);
     let by = entry.context("no record is at the broker's epoch")?.leader;
     ensure!(by == java, "controller {by} has registered the broker, not Java");
 
     site.cluster.elect(1)?;
-    site.wait("the demoted broker to lead nothing again", |history| !leads(history, demoted))?;
-    site.configure(demoted, DEMOTED, None)?;
-    site.wait("the promoted broker to lead", |history| leads(history, demoted))?;
+    site.cluster
+        .wait("the demoted broker to lead nothing again", |history| !leads(history, demoted))?;
+    configure_broker(&site.cluster, demoted, DEMOTED, None)?;
+    site.cluster.wait("the promoted broker to lead", |history| leads(history, demoted))?;
     for node in site.cluster.nodes().filter(|node| node.is_java()) {
         let is_error =
             |line: &str| [" WARN ", " ERROR ", "Exception"].iter().any(|it| line.contains(it));
@@ -139,17 +141,14 @@ fn leads(history: &History, broker: i32) -> bool {
 }
 
 /// Stops a broker, and waits until this evidence has removed it from all partitions.
-fn fence<'a>(
-    site: &mut Site<'a>,
+fn fence(
+    site: &mut Site<'_>,
     id: i32,
     evidence: &str,
-    stop: impl FnOnce(&mut Site<'a>) -> Result<()>,
+    stop: impl FnOnce(&mut KafkaCluster) -> Result<()>,
 ) -> Result<()> {
-    site.stops.push(site.history.update(&mut site.cluster)?.stop_of(id)?);
-    let watch = EarlyFencings::watch(&site.cluster, id)?;
-    stop(site)?;
-    watch.expect(&site.cluster, evidence)?;
-    site.wait(&format!("broker {id} to be fenced and replaced"), |history| {
+    site.cluster.fence_early(id, evidence, stop)?;
+    site.cluster.wait(&format!("broker {id} to be fenced and replaced"), |history| {
         history.broker(id).is_ok_and(|broker| broker.fenced)
             && history.partitions.values().all(|it| it.leader >= 0 && !it.isr.contains(&id))
     })
@@ -157,7 +156,7 @@ fn fence<'a>(
 
 fn restart(site: &mut Site<'_>, id: i32) -> Result<String> {
     site.cluster.start(id)?;
-    site.wait(&format!("broker {id} to be unfenced and in sync"), |history| {
+    site.cluster.wait(&format!("broker {id} to be unfenced and in sync"), |history| {
         history.broker(id).is_ok_and(|broker| !broker.fenced) && history.is_in_sync()
     })?;
     observe::check_registered_at_once(site.cluster.node(id)?)?;

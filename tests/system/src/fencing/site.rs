@@ -11,24 +11,19 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use anyhow::{Result, ensure};
-use quorate_admin::{Connector, block_on};
+use quorate_admin::Connector;
 use quorate_security::Settings;
-use quorate_testkit::client::is_retriable;
 use quorate_testkit::pki::Authority;
-use quorate_testkit::{
-    End, NO_SNAPSHOTS, NodeSpec, ProcessCluster, Relay, Release, TIMEOUT, logs, wait_for,
-};
-use quorate_wire::message::{
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResource, IncrementalAlterableConfig,
-};
+use quorate_testkit::{NO_SNAPSHOTS, NodeSpec, Relay, Release, TIMEOUT, logs, wait_for};
 use quorate_wire::metadata::MetadataRecord;
 
 use super::KAFKA;
+use crate::brokers::KafkaCluster;
 use crate::brokers::observe::{self, EarlyFencings};
 use crate::brokers::topics::Topics;
 use crate::case::Stage;
 use crate::interop::audit;
-use crate::interop::history::{BrokerEvent, Entry, History};
+use crate::interop::history::Entry;
 
 pub(super) const CONTROLLERS: [i32; 3] = [1, 2, 3];
 pub(super) const BROKERS: [i32; 3] = [11, 12, 13];
@@ -58,11 +53,7 @@ pub(super) enum Route {
 
 pub(super) struct Site<'a> {
     pub(super) stage: &'a Stage,
-    pub(super) release: Release,
-    pub(super) cluster: ProcessCluster,
-    pub(super) history: History,
-    /// The events that explain a fencing.
-    pub(super) stops: Vec<BrokerEvent>,
+    pub(super) cluster: KafkaCluster,
     /// The relays of each broker, one for each controller.
     pub(super) proxies: BTreeMap<i32, Vec<Relay>>,
     pub(super) authority: Authority,
@@ -108,10 +99,7 @@ impl<'a> Site<'a> {
         }
         let mut site = Site {
             stage,
-            release,
-            cluster,
-            history: History::default(),
-            stops: Vec::new(),
+            cluster: KafkaCluster::new(&release, cluster),
             proxies: BTreeMap::new(),
             authority,
             protocol,
@@ -131,11 +119,7 @@ impl<'a> Site<'a> {
             self.cluster.start(id)?;
         }
         self.wait_until_whole()?;
-        let mut replicas = BROKERS;
-        for id in BROKERS {
-            self.topics.create(&self.cluster, &format!("led-by-{id}"), &replicas)?;
-            replicas.rotate_left(1);
-        }
+        self.topics.create_led_by(&self.cluster, &BROKERS)?;
         Ok(String::new())
     }
 
@@ -154,9 +138,8 @@ impl<'a> Site<'a> {
     /// Restarts the controllers one at a time, with these properties beside their first ones.
     pub(super) fn restart_controllers(&mut self, properties: &str) -> Result<()> {
         for id in CONTROLLERS {
-            self.cluster.end(id, End::Terminate)?;
-            self.cluster.replace(id, self.spec(id).properties(properties))?;
-            self.cluster.start(id)?;
+            let spec = self.spec(id).properties(properties);
+            self.cluster.restart_as(id, spec)?;
             self.cluster.wait_for_clean_start()?;
         }
         self.wait_for_connections().map(drop)
@@ -173,7 +156,7 @@ impl<'a> Site<'a> {
             let summary = work(self)?;
             self.wait_until_whole()?;
             self.produce()?;
-            self.history.update(&mut self.cluster)?.check_fencings(&self.stops)?;
+            self.cluster.check_fencings()?;
             observe::check_quiet(&self.cluster)?;
             Ok(summary)
         })
@@ -186,7 +169,7 @@ impl<'a> Site<'a> {
         disturb: impl FnOnce(&mut Site<'a>) -> Result<String>,
     ) -> Result<()> {
         self.step(name, |site| {
-            let before = site.history.update(&mut site.cluster)?.entries.len();
+            let before = site.cluster.read_log()?.entries.len();
             let watches = BROKERS.map(|id| EarlyFencings::watch(&site.cluster, id));
             let summary = disturb(site)?;
             thread::sleep(OBSERVATION);
@@ -194,7 +177,7 @@ impl<'a> Site<'a> {
                 let lines = watch?.lines(&site.cluster)?;
                 ensure!(lines.is_empty(), "a controller logged: {}", lines[0]);
             }
-            let entries = &site.history.update(&mut site.cluster)?.entries[before..];
+            let entries = &site.cluster.read_log()?.entries[before..];
             ensure!(!entries.is_empty(), "the controllers have stopped appending");
             let changes = entries.iter().filter(|it| is_change(it));
             let changes: Vec<_> = changes.map(|it| (it.offset, &it.record)).collect();
@@ -203,14 +186,9 @@ impl<'a> Site<'a> {
         })
     }
 
-    /// Waits until the committed state satisfies a condition.
-    pub(super) fn wait(&mut self, what: &str, holds: impl FnMut(&History) -> bool) -> Result<()> {
-        self.history.wait(&mut self.cluster, what, holds)
-    }
-
     /// Waits until every broker is unfenced, in sync, connected and probed.
     pub(super) fn wait_until_whole(&mut self) -> Result<()> {
-        self.wait("all brokers to be unfenced and in sync", |history| {
+        self.cluster.wait("all brokers to be unfenced and in sync", |history| {
             BROKERS.iter().all(|&id| history.broker(id).is_ok_and(|it| !it.fenced))
                 && history.is_in_sync()
         })?;
@@ -229,30 +207,6 @@ impl<'a> Site<'a> {
             })?;
         }
         Ok(leader)
-    }
-
-    /// Sets a dynamic config of one broker, or deletes it.
-    pub(super) fn configure(&self, broker: i32, name: &str, value: Option<&str>) -> Result<()> {
-        let config = IncrementalAlterableConfig {
-            name: name.to_owned(),
-            config_operation: value.is_none().into(),
-            value: value.map(str::to_owned),
-            ..Default::default()
-        };
-        let resource = IncrementalAlterConfigsResource {
-            resource_type: 4,
-            resource_name: broker.to_string(),
-            configs: vec![config],
-            ..Default::default()
-        };
-        let request =
-            IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-        let admin = self.cluster.admin().with_timeout(TIMEOUT);
-        let response = block_on(admin.send_to_controller_with(&request, |response| {
-            response.responses.iter().any(|it| is_retriable(it.error_code))
-        }))?;
-        ensure!(response.responses.iter().map(|it| it.error_code).eq([0]), "{response:?}");
-        Ok(())
     }
 
     /// Sends messages to every topic, if the listeners need no credentials.

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use quorate_admin::block_on;
-use quorate_testkit::{End, Signal, TIMEOUT, matching_lines, wait_for};
+use quorate_testkit::{End, TIMEOUT, matching_lines, wait_for};
 
 use super::site::{BROKERS, CLOSING_BROKER, CONTROLLERS, OBSERVATION, Site};
 use crate::brokers::observe;
+use crate::brokers::requests::configure_broker;
 use crate::network::{self, Reject};
 
 pub(super) fn pause(site: &mut Site<'_>) -> Result<String> {
@@ -17,18 +18,18 @@ pub(super) fn pause(site: &mut Site<'_>) -> Result<String> {
 }
 
 pub(super) fn pause_for(site: &mut Site<'_>, broker: i32, time: Duration) -> Result<()> {
-    let process = site.cluster.process(broker)?;
-    process.signal(Signal::STOP)?;
+    site.cluster.pause(broker)?;
     thread::sleep(time);
-    let status = std::fs::read_to_string(format!("/proc/{}/status", process.id()))?;
+    let pid = site.cluster.process(broker)?.id();
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     ensure!(status.contains("(stopped)"), "broker {broker} was not paused");
-    process.signal(Signal::CONT)
+    site.cluster.resume(broker)
 }
 
 /// Alternates between the end of the active controller and a transfer. The pauses between them
 /// range from too short for a heartbeat to longer than the limit for closed connections.
 pub(super) fn failovers(site: &mut Site<'_>, count: usize) -> Result<String> {
-    let earlier = site.history.update(&mut site.cluster)?.leaders.len();
+    let earlier = site.cluster.read_log()?.leaders.len();
     for round in 0..2 * count {
         match round % 6 {
             0 | 2 => fail_over(site, End::Kill)?,
@@ -42,7 +43,7 @@ pub(super) fn failovers(site: &mut Site<'_>, count: usize) -> Result<String> {
             _ => thread::sleep(Duration::from_millis(3500)),
         }
     }
-    let changes = site.history.update(&mut site.cluster)?.leaders.len() - earlier;
+    let changes = site.cluster.read_log()?.leaders.len() - earlier;
     ensure!(changes >= 2 * count, "the log has only {changes} leader changes");
     Ok(format!("{count} of each, {changes} leader changes"))
 }
@@ -108,7 +109,8 @@ pub(super) fn reload_certificates(site: &mut Site<'_>) -> Result<String> {
         BROKERS.into_iter().try_for_each(|id| {
             issue(site, id)?;
             let file = site.stage.dir.join(format!("node-{id}.keystore.pem"));
-            site.configure(id, "listener.name.broker.ssl.keystore.location", file.to_str())
+            let key = "listener.name.broker.ssl.keystore.location";
+            configure_broker(&site.cluster, id, key, file.to_str())
         })
     })?;
     Ok("on every controller and broker".to_owned())
@@ -200,10 +202,10 @@ fn firewall(site: &mut Site<'_>, brokers: &[i32], how: Reject) -> Result<String>
     }
     // The pause keeps the broker from reaching the new leader before that one looks for proof.
     let paused = brokers[brokers.len() - 1];
-    site.cluster.process(paused)?.signal(Signal::STOP)?;
+    site.cluster.pause(paused)?;
     transfer(site)?;
     thread::sleep(Duration::from_millis(500));
-    site.cluster.process(paused)?.signal(Signal::CONT)?;
+    site.cluster.resume(paused)?;
     site.wait_for_connections()?;
     fail_over(site, End::Kill)?;
     thread::sleep(OBSERVATION);

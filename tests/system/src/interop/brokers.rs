@@ -8,17 +8,17 @@ pub(super) mod demotion;
 pub(super) mod upgrade;
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, Signal, TIMEOUT, wait_for};
+use quorate_testkit::{End, NodeSpec, Release, Signal, TIMEOUT, stdout_of, wait_for};
 
-use super::history::{BrokerEvent, History};
+use super::history::History;
 use super::{BROKER_VERSIONS, audit};
-use crate::brokers::clients::{self, Clients};
-use crate::brokers::observe::{self, EarlyFencings};
+use crate::brokers::clients::Clients;
+use crate::brokers::observe;
+use crate::brokers::{KafkaCluster, kcat};
 use crate::case::{Case, Stage, name_of};
 use crate::step::step;
 
@@ -73,8 +73,7 @@ fn run(
     kills: u32,
     is_quick: bool,
 ) -> Result<String> {
-    clients::require_kcat()?;
-    let mut run = Run::start(release, quorum as i32, &stage.binary, &stage.dir)?;
+    let mut run = Run::start(stage, release, quorum as i32)?;
     run.disrupt(&stage.name, kills, is_quick)?;
     run.verify(&stage.name)?;
     let (messages, topics) =
@@ -89,25 +88,21 @@ fn run(
 }
 
 struct Run {
-    cluster: ProcessCluster,
+    cluster: KafkaCluster,
     clients: Clients,
-    history: History,
     /// Controllers 1 to `ours` run Quorate, and the rest run Java.
     ours: i32,
-    stops: Vec<BrokerEvent>,
     kills: u32,
 }
 
 impl Run {
-    fn start(release: &Release, ours: i32, binary: &Path, dir: &Path) -> Result<Run> {
+    fn start(stage: &Stage, release: &Release, ours: i32) -> Result<Run> {
+        kcat::require()?;
         let spec = |id| if id <= ours { NodeSpec::quorate() } else { NodeSpec::java(release) };
-        let builder = ProcessCluster::builder(binary, dir).release(release);
-        let mut cluster = builder.controllers((1..=3).map(spec)).start()?;
-        cluster.launch_brokers(&BROKERS, &NodeSpec::broker(release, 3))?;
-        let mut clients = Clients::start(release, dir, &cluster.bootstrap_servers())?;
-        clients.execute("start")?;
-        clients.wait_for_traffic()?;
-        Ok(Run { cluster, clients, history: History::default(), ours, stops: Vec::new(), kills: 0 })
+        let builder = stage.builder().controllers((1..=3).map(spec));
+        let cluster =
+            KafkaCluster::with_brokers(builder, release, &BROKERS, &NodeSpec::broker(release, 3))?;
+        Ok(Run { clients: cluster.start_clients("start")?, cluster, ours, kills: 0 })
     }
 
     fn disrupt(&mut self, check: &str, kills: u32, is_quick: bool) -> Result<()> {
@@ -129,13 +124,13 @@ impl Run {
     }
 
     fn shut_down_broker(&mut self, id: i32, kills: u32) -> Result<()> {
-        self.record_stop(id)?;
+        self.cluster.expect_stop(id)?;
         let mut process = self.cluster.node_mut(id)?.take_process()?;
         process.signal(Signal::TERM)?;
         self.kill_controllers(kills)?;
         let status = process.wait(TIMEOUT)?;
         ensure!(status.code() == Some(128 + 15), "broker {id} ended with {status} after SIGTERM");
-        let fenced = self.history.update(&mut self.cluster)?.broker(id)?.fenced;
+        let fenced = self.cluster.read_log()?.broker(id)?.fenced;
         ensure!(fenced, "broker {id} exited without a controlled shutdown");
         Ok(())
     }
@@ -147,29 +142,19 @@ impl Run {
             self.kill_controller(true)?;
         }
         observe::wait_for_probes(&mut self.cluster, id)?;
-        self.record_stop(id)?;
-        let early = EarlyFencings::watch(&self.cluster, id)?;
-        self.cluster.end(id, End::Kill)?;
-        early.expect(&self.cluster, "refused")?;
-        self.history.wait(&mut self.cluster, "the killed broker to be fenced", |history| {
-            history.broker(id).is_ok_and(|broker| broker.fenced)
-        })
-    }
-
-    fn record_stop(&mut self, broker: i32) -> Result<()> {
-        self.stops.push(self.history.update(&mut self.cluster)?.stop_of(broker)?);
-        Ok(())
+        self.cluster.fence_early(id, "refused", |cluster| cluster.end(id, End::Kill))
     }
 
     fn restart_broker(&mut self, id: i32, kills: u32) -> Result<String> {
-        let stale = self.history.partitions.values().find(|partition| partition.isr.contains(&id));
+        let stale =
+            self.cluster.history.partitions.values().find(|partition| partition.isr.contains(&id));
         ensure!(stale.is_none(), "fenced broker {id} is still in the ISR of {stale:?}");
         self.clients.wait_for_traffic()?;
         self.cluster.start(id)?;
         self.kill_controllers(kills)?;
         self.cluster.wait_for_broker(id)?;
-        self.history.wait(&mut self.cluster, "all ISRs to return to 3", History::is_in_sync)?;
-        self.history.check_fencings(&self.stops)?;
+        self.cluster.wait("all ISRs to return to 3", History::is_in_sync)?;
+        self.cluster.check_fencings()?;
         if self.ours == 3 {
             observe::check_registered_at_once(self.cluster.node(id)?)?;
         }
@@ -199,13 +184,11 @@ impl Run {
     fn verify(&mut self, check: &str) -> Result<()> {
         step(check, "messages", || self.clients.verify_messages())?;
         step(check, "transaction", || self.verify_transaction())?;
-        step(check, "kcat", || {
-            clients::kcat(self.cluster.dir(), &self.cluster.bootstrap_servers())
-        })?;
+        step(check, "kcat", || self.verify_kcat())?;
         step(check, "topics", || self.verify_topics())?;
         step(check, "leaders", || self.verify_leaders())?;
         observe::check_quiet(&self.cluster)?;
-        self.history.update(&mut self.cluster)?.check_fencings(&self.stops)
+        self.cluster.check_fencings()
     }
 
     fn verify_transaction(&mut self) -> Result<String> {
@@ -221,8 +204,18 @@ impl Run {
         Ok("one aborted, one committed".to_owned())
     }
 
+    fn verify_kcat(&self) -> Result<String> {
+        let sent: Vec<String> = (0..100).map(|number| format!("{number:03}")).collect();
+        kcat::produce(&self.cluster, "kcat", &sent, &["-X", "enable.idempotence=true"])?;
+        let output = stdout_of(&mut kcat::consumer(&self.cluster, "kcat"))?;
+        let mut received: Vec<&str> = output.lines().collect();
+        received.sort_unstable();
+        ensure!(received == sent, "kcat produced 000 to 099, but consumed {received:?}");
+        Ok(format!("{} messages", received.len()))
+    }
+
     fn verify_topics(&mut self) -> Result<String> {
-        let topics = &self.history.update(&mut self.cluster)?.topics;
+        let topics = &self.cluster.read_log()?.topics;
         wait_for("a broker to describe every topic with an ISR of 3", TIMEOUT, || {
             self.clients.ledger.described.clear();
             self.clients.execute("describe")?;
@@ -237,7 +230,8 @@ impl Run {
     }
 
     fn verify_leaders(&self) -> Result<String> {
-        let is_java: Vec<bool> = self.history.leaders.iter().map(|&id| id > self.ours).collect();
+        let is_java: Vec<bool> =
+            self.cluster.history.leaders.iter().map(|&id| id > self.ours).collect();
         let count = |change: [bool; 2]| is_java.windows(2).filter(|pair| *pair == change).count();
         let (to_java, to_quorate) = (count([false, true]), count([true, false]));
         let summary = format!(

@@ -4,22 +4,21 @@
 //! broker with two log directories. Finally Java starts from Quorate's snapshot and leads again.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use quorate_admin::{Endpoint, block_on, create_snapshot};
 use quorate_storage::{RealFs, checkpoint, meta_properties};
 use quorate_testkit::logs;
-use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, TIMEOUT, Tools};
+use quorate_testkit::{End, NodeSpec, TIMEOUT};
 use quorate_wire::Uuid;
-use quorate_wire::message::{
-    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
-};
 use quorate_wire::metadata::MetadataRecord;
 
 use super::history::History;
 use super::{BROKER_VERSIONS, audit};
+use crate::brokers::requests::reassign;
+use crate::brokers::{DISKS, KafkaCluster};
 use crate::case::Case;
 use crate::step::step;
 
@@ -47,17 +46,14 @@ pub(super) fn cases(options: &Options) -> Vec<Case> {
             // Clusters older than 3.9 have static voters.
             let builder = stage.builder().static_voters(version.as_str() < "3.9");
             let cluster = builder.controllers(controllers).metadata_version(&version).format()?;
-            Run { release: release.clone(), cluster, history: History::default() }
-                .steps(&stage.name)
+            Run { cluster: KafkaCluster::new(release, cluster) }.steps(&stage.name)
         })
     });
     cases.collect()
 }
 
 struct Run {
-    release: Release,
-    cluster: ProcessCluster,
-    history: History,
+    cluster: KafkaCluster,
 }
 
 impl Run {
@@ -67,7 +63,7 @@ impl Run {
         let epoch = self.cluster.elect(QUORATE)?.epoch;
         type Step = fn(&mut Run) -> Result<String>;
         let mut steps: Vec<(&str, Step)> = vec![("reassignment", Run::reassignment)];
-        if self.history.level("eligible.leader.replicas.version") > 0 {
+        if self.cluster.history.level("eligible.leader.replicas.version") > 0 {
             steps.push(("ELR", Run::eligible_replicas));
         }
         if self.has_directories() {
@@ -81,51 +77,43 @@ impl Run {
             ensure!(now.epoch == epoch, "an election ended Quorate's epoch {epoch}: {now:?}");
         }
         step(check, "Java leads again", || self.hand_back())?;
-        step(check, "logs", || audit::finish(check, &mut self.cluster, &self.release))?;
+        let release = self.cluster.release.clone();
+        step(check, "logs", || audit::finish(check, &mut self.cluster, &release))?;
         Ok(steps.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", "))
     }
 
     fn prepare(&mut self) -> Result<String> {
         self.cluster.start_controllers()?;
         self.cluster.elect(JAVA)?;
-        self.wait("the bootstrap records", |history| history.level("metadata.version") > 0)?;
-        let spec = NodeSpec::broker(&self.release, 1);
-        let mut first = spec.clone();
-        if self.has_directories() {
-            let [a, b] = self.disks();
-            first = first.properties(&format!("log.dirs={},{}", a.display(), b.display()));
-        }
-        self.cluster.add_broker(11, first)?;
-        self.cluster.start(11)?;
-        self.cluster.launch_brokers(&[12], &spec)?;
-        self.cluster.wait_for_broker(11)?;
-        self.create("moving", "11")?;
-        self.create("guarded", "11:12 --config min.insync.replicas=2")?;
-        self.tools().produce("moving", &MESSAGES)?;
+        self.cluster
+            .wait("the bootstrap records", |history| history.level("metadata.version") > 0)?;
+        let spec = NodeSpec::broker(&self.cluster.release, 1);
+        let has_directories = self.has_directories();
+        self.cluster.launch_each(&[11, 12], |cluster, id| match id {
+            11 if has_directories => Ok(cluster.on_disks(id, spec.clone(), &DISKS)),
+            _ => Ok(spec.clone()),
+        })?;
+        self.cluster.create_with_tool("moving", "11")?;
+        self.cluster.create_with_tool("guarded", "11:12 --config min.insync.replicas=2")?;
+        self.cluster.tools().produce("moving", &MESSAGES)?;
 
-        // The reassignment cannot complete while its target is stopped. Kafka's tool refuses such
-        // a target, so the request goes straight to the controller.
+        // The reassignment cannot complete while its target is stopped.
         self.cluster.end(12, End::Terminate)?;
-        let partitions =
-            vec![ReassignablePartition { replicas: Some(vec![12]), ..Default::default() }];
-        let topics =
-            vec![ReassignableTopic { name: "moving".into(), partitions, ..Default::default() }];
-        let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
-        let response = block_on(self.cluster.admin().send_to_controller(&request))?;
-        let results = response.responses.iter().flat_map(|topic| &topic.partitions);
-        ensure!(results.map(|result| result.error_code).eq([0]), "cannot reassign: {response:?}");
-        self.history.update(&mut self.cluster)?;
-        Ok(format!("metadata.version level {}", self.history.level("metadata.version")))
+        reassign(&self.cluster, "moving", &[12])?;
+        self.cluster.read_log()?;
+        Ok(format!("metadata.version level {}", self.cluster.history.level("metadata.version")))
     }
 
     fn reassignment(&mut self) -> Result<String> {
         let list = "kafka-reassign-partitions --list";
-        self.tools().succeeds(list, &["moving-0: replicas: 12,11. adding: 12. removing: 11."])?;
-        self.start_broker(12)?;
-        self.wait("the reassignment to complete", |history| {
+        self.cluster
+            .tools()
+            .succeeds(list, &["moving-0: replicas: 12,11. adding: 12. removing: 11."])?;
+        self.cluster.start_brokers(&[12])?;
+        self.cluster.wait("the reassignment to complete", |history| {
             history.topic("moving").iter().any(|p| p.replicas == [12]) && history.is_in_sync()
         })?;
-        self.tools().succeeds(list, &["No partition reassignments found."])?;
+        self.cluster.tools().succeeds(list, &["No partition reassignments found."])?;
         self.describe("moving", "Leader: 12 Replicas: 12 Isr: 12")?;
         Ok("listed and completed".to_owned())
     }
@@ -135,35 +123,36 @@ impl Run {
         self.cluster.end(12, End::Terminate)?;
         self.describe("guarded", "Leader: 11 Replicas: 11,12 Isr: 11 Elr: 12 ")?;
         self.cluster.end(11, End::Terminate)?;
-        self.start_broker(12)?;
+        self.cluster.start_brokers(&[12])?;
         self.describe("guarded", "Leader: 12 Replicas: 11,12 Isr: 12 Elr: 11 ")?;
-        self.start_broker(11)?;
-        self.wait("all replicas to be in sync", History::is_in_sync)?;
+        self.cluster.start_brokers(&[11])?;
+        self.cluster.wait("all replicas to be in sync", History::is_in_sync)?;
         self.describe("guarded", "Elr: LastKnownElr:")?;
         Ok("described, elected and cleared".to_owned())
     }
 
     /// KIP-858: broker 11 reports where its replicas are, and then loses one directory.
     fn directories(&mut self) -> Result<String> {
-        self.create("spread", "11:12,11:12,11:12,11:12")?;
-        let disks = self.disks();
+        self.cluster.create_with_tool("spread", "11:12,11:12,11:12,11:12")?;
+        let disks = DISKS.map(|name| self.cluster.disk(11, name));
         let ids = [directory_id(&disks[0])?, directory_id(&disks[1])?];
-        self.wait("each replica to be assigned to the directory that holds it", |history| {
-            history.topic("spread").iter().all(|partition| {
-                let name = format!("spread-{}", partition.partition_id);
-                let disk = disks.iter().position(|disk| disk.join(&name).exists());
-                disk.is_some_and(|disk| partition.directories.first() == Some(&ids[disk]))
-            })
-        })?;
+        self.cluster.wait(
+            "each replica to be assigned to the directory that holds it",
+            |history| {
+                history.topic("spread").iter().all(|partition| {
+                    let name = format!("spread-{}", partition.partition_id);
+                    let disk = disks.iter().position(|disk| disk.join(&name).exists());
+                    disk.is_some_and(|disk| partition.directories.first() == Some(&ids[disk]))
+                })
+            },
+        )?;
 
-        // The broker's next checkpoint in this directory fails.
-        fs::rename(&disks[1], disks[1].with_extension("failed"))?;
-        fs::write(&disks[1], "")?;
-        self.wait("the directory to go offline", |history| {
+        self.cluster.fail_disk(11, DISKS[1])?;
+        self.cluster.wait("the directory to go offline", |history| {
             history.broker(11).is_ok_and(|broker| broker.directories == ids[..1])
         })?;
         let mut moved = 0;
-        for partition in self.history.topic("spread") {
+        for partition in self.cluster.history.topic("spread") {
             let is_offline = partition.directories[0] == ids[1];
             let isr: &[i32] = if is_offline { &[12] } else { &[11, 12] };
             ensure!(
@@ -178,8 +167,8 @@ impl Run {
 
     /// Compares the versions of Quorate's records with those that Java wrote in this cluster.
     fn record_versions(&mut self) -> Result<String> {
-        self.create("late", "12 --config retention.ms=60000")?;
-        let history = self.history.update(&mut self.cluster)?;
+        self.cluster.create_with_tool("late", "12 --config retention.ms=60000")?;
+        let history = self.cluster.read_log()?;
         let level = history.level("metadata.version");
         let (javas, ours): (Vec<_>, Vec<_>) =
             history.entries.iter().partition(|entry| entry.leader == JAVA);
@@ -215,7 +204,8 @@ impl Run {
         let ours = fs::read(log_dir.join(&name))?;
         self.cluster.wipe(JAVA)?;
         self.cluster.start(JAVA)?;
-        self.cluster.launch_brokers(&[13], &NodeSpec::broker(&self.release, 1))?;
+        let spec = NodeSpec::broker(&self.cluster.release, 1);
+        self.cluster.launch_brokers(&[13], &spec)?;
         self.cluster.wait_for_voters()?;
         for id in [JAVA, 13] {
             let path = self.cluster.node(id)?.log_dir().join(&name);
@@ -228,9 +218,9 @@ impl Run {
     /// Java knows the topics only from the snapshot, and so does the one broker left at the end.
     fn hand_back(&mut self) -> Result<String> {
         self.cluster.elect(JAVA)?;
-        self.tools().fails("kafka-topics --create --topic late", &["already exists"])?;
-        self.create("final", "13:12:11")?;
-        let consumed = self.tools().consume("moving", MESSAGES.len())?;
+        self.cluster.tools().fails("kafka-topics --create --topic late", &["already exists"])?;
+        self.cluster.create_with_tool("final", "13:12:11")?;
+        let consumed = self.cluster.tools().consume("moving", MESSAGES.len())?;
         ensure!(consumed == MESSAGES, "the reassigned partition holds {consumed:?}");
         self.cluster.end(11, End::Terminate)?;
         self.cluster.end(12, End::Terminate)?;
@@ -240,35 +230,12 @@ impl Run {
     }
 
     fn has_directories(&self) -> bool {
-        self.history.level("metadata.version") >= 17
-    }
-
-    fn disks(&self) -> [PathBuf; 2] {
-        ["disk-a", "disk-b"].map(|name| self.cluster.dir().join(name))
-    }
-
-    fn start_broker(&mut self, id: i32) -> Result<()> {
-        self.cluster.start(id)?;
-        self.cluster.wait_for_broker(id)
-    }
-
-    fn wait(&mut self, what: &str, condition: impl FnMut(&History) -> bool) -> Result<()> {
-        self.history.wait(&mut self.cluster, what, condition)
-    }
-
-    fn tools(&self) -> Tools {
-        Tools::via_brokers(&self.release, &self.cluster)
-    }
-
-    fn create(&self, topic: &str, assignment: &str) -> Result<()> {
-        let line =
-            format!("kafka-topics --create --topic {topic} --replica-assignment {assignment}");
-        self.tools().succeeds(&line, &["Created topic"]).map(drop)
+        self.cluster.history.level("metadata.version") >= 17
     }
 
     fn describe(&self, topic: &str, expected: &str) -> Result<()> {
         let line = format!("kafka-topics --describe --topic {topic}");
-        self.tools().succeeds(&line, &[expected]).map(drop)
+        self.cluster.tools().succeeds(&line, &[expected]).map(drop)
     }
 }
 

@@ -7,13 +7,12 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
-use quorate_testkit::{
-    End, NodeSpec, ProcessCluster, Release, SMALL_JVM, TIMEOUT, Tools, stdout_of, wait_for,
-};
+use quorate_testkit::{End, NodeSpec, Release, SMALL_JVM, TIMEOUT, Tools, stdout_of, wait_for};
 use quorate_wire::metadata::MetadataRecord;
 use serde_json::Value;
 
 use super::history::History;
+use crate::brokers::KafkaCluster;
 use crate::brokers::clients::Clients;
 use crate::brokers::requests::create_topic;
 use crate::case::{Case, Stage, name_of};
@@ -49,23 +48,17 @@ pub(super) fn cases(options: &Options) -> Vec<Case> {
 }
 
 struct Site {
-    cluster: ProcessCluster,
+    cluster: KafkaCluster,
     binary: PathBuf,
     tools: Tools,
-    history: History,
 }
 
 impl Site {
     fn start(stage: &Stage, release: &Release, controllers: usize) -> Result<Site> {
-        let mut cluster = stage
-            .builder()
-            .release(release)
-            .controllers(vec![NodeSpec::quorate(); controllers])
-            .format()?;
-        cluster.start_controllers()?;
-        cluster.launch_brokers(&[11, 12, 13], &NodeSpec::broker(release, 3))?;
-        let tools = Tools::via_brokers(release, &cluster);
-        Ok(Site { cluster, binary: stage.binary.clone(), tools, history: History::default() })
+        let builder = stage.builder().controllers(vec![NodeSpec::quorate(); controllers]);
+        let broker = NodeSpec::broker(release, 3);
+        let cluster = KafkaCluster::with_brokers(builder, release, &[11, 12, 13], &broker)?;
+        Ok(Site { tools: cluster.tools(), cluster, binary: stage.binary.clone() })
     }
 
     /// Creates a topic on brokers 11 and 12.
@@ -99,21 +92,19 @@ impl Site {
     fn wait_until_empty(&mut self, broker: i32) -> Result<()> {
         wait_for(&format!("broker {broker} to be empty"), 3 * TIMEOUT, || {
             thread::sleep(Duration::from_millis(500));
-            let mut all = self.history.update(&mut self.cluster)?.partitions.values();
+            let mut all = self.cluster.read_log()?.partitions.values();
             Ok(all.all(|it| !it.replicas.contains(&broker)).then_some(()))
         })
     }
 
     fn expect_configs(&mut self, expected: &[&str]) -> Result<()> {
-        let found = configs(self.history.update(&mut self.cluster)?);
+        let found = configs(self.cluster.read_log()?);
         ensure!(found == expected, "the configs are {found:?}, expected {expected:?}");
         Ok(())
     }
 
     fn replace_controller(&mut self, id: i32, spec: NodeSpec) -> Result<()> {
-        self.cluster.end(id, End::Terminate)?;
-        self.cluster.replace(id, spec)?;
-        self.cluster.start(id)?;
+        self.cluster.restart_as(id, spec)?;
         self.cluster.wait_for_voters().map(drop)
     }
 }
@@ -161,8 +152,7 @@ fn faults(stage: &Stage, release: &Release) -> Result<String> {
             &[],
         )?;
         let key = format!("orders/{THROTTLED}");
-        site.history
-            .wait(&mut site.cluster, "the list to return", |it| configs(it).contains(&key))?;
+        site.cluster.wait("the list to return", |it| configs(it).contains(&key))?;
         site.run("moves")
     })?;
     stage.step("kill the controller, a receiver and a sender", || {
@@ -170,23 +160,26 @@ fn faults(stage: &Stage, release: &Release) -> Result<String> {
         site.cluster.fail_over(&before, None, || Ok(()))?;
         for is_sender in [false, true] {
             let index: usize = serde_json::from_value(site.moving("orders")?["partition"].clone())?;
-            let partition = site.history.update(&mut site.cluster)?.topic("orders")[index];
+            let partition = site.cluster.read_log()?.topic("orders")[index];
             let id = if is_sender {
                 partition.leader
             } else {
                 *partition.replicas.iter().max().context("no replica")?
             };
             site.run(&format!("broker can-stop {id} --wait"))?;
-            site.cluster.end(id, End::Kill)?;
-            site.cluster.start(id)?;
-            site.cluster.wait_for_broker(id)?;
+            site.cluster.restart_broker(id, End::Kill)?;
         }
         site.run("moves rate 20MiB --wait")
     })?;
     site.expect_configs(&[])?;
     for id in 11..=15 {
-        let count =
-            site.history.topic("orders").iter().filter(|it| it.replicas.contains(&id)).count();
+        let count = site
+            .cluster
+            .history
+            .topic("orders")
+            .iter()
+            .filter(|it| it.replicas.contains(&id))
+            .count();
         ensure!((3..=5).contains(&count), "broker {id} has {count} of 20 replicas");
     }
     stage.step("drain", || site.plan("broker drain 13 --wait"))?;
@@ -195,16 +188,15 @@ fn faults(stage: &Stage, release: &Release) -> Result<String> {
     stage.step("heal", || {
         let spec = NodeSpec::quorate().properties("quorate.broker.heal.after.ms=10000");
         site.cluster.end(15, End::Kill)?;
-        site.history.wait(&mut site.cluster, "the fencing", |it| it.brokers[&15].fenced)?;
+        site.cluster.wait("the fencing", |it| it.brokers[&15].fenced)?;
         clients.wait_for_traffic()?;
         stage.step("plan for a dead broker", || site.plan("broker drain 15 --dry-run"))?;
         (1..=3).try_for_each(|id| site.replace_controller(id, spec.clone()))?;
         site.wait_until_empty(15)?;
         site.run("moves --wait")
     })?;
-    site.history.wait(&mut site.cluster, "three in-sync replicas", |it| {
-        it.partitions.values().all(|it| it.isr.len() == 3)
-    })?;
+    site.cluster
+        .wait("three in-sync replicas", |it| it.partitions.values().all(|it| it.isr.len() == 3))?;
     clients.wait_for_all_partitions()?;
     let summary = format!("{}; {}", clients.verify_messages()?, clients.verify_transactions()?);
     let ends = site.tools.succeeds("kafka-get-offsets --topic orders", &[])?;
@@ -220,7 +212,7 @@ fn java(stage: &Stage, release: &Release) -> Result<String> {
     let replicas = |history: &History| {
         Vec::from_iter(history.partitions.values().map(|it| it.replicas.clone()))
     };
-    let before = replicas(site.history.update(&mut site.cluster)?);
+    let before = replicas(site.cluster.read_log()?);
     for source in ["log", "snapshot"] {
         stage.step(&format!("Java takes over from the {source}"), || {
             site.plan("broker drain 12 --rate 1KiB")?;
@@ -237,7 +229,11 @@ fn java(stage: &Stage, release: &Release) -> Result<String> {
             let printed = site.run("moves cancel")?;
             site.run("broker undrain 12")?;
             site.expect_configs(&[])?;
-            ensure!(replicas(&site.history) == before, "{:?}", site.history.partitions);
+            ensure!(
+                replicas(&site.cluster.history) == before,
+                "{:?}",
+                site.cluster.history.partitions
+            );
             Ok(printed)
         })?;
         if source == "log" {
@@ -263,7 +259,7 @@ fn rate(stage: &Stage, release: &Release) -> Result<String> {
     const RATE: u64 = 4 << 20;
     let mut site = Site::start(stage, release, 1)?;
     site.fill("orders", 20, 400)?;
-    let tools = Tools::via_brokers(release, &site.cluster);
+    let tools = site.cluster.tools();
     let under_load = |drain: &mut dyn FnMut() -> Result<()>| {
         thread::scope(|scope| {
             let producer = scope.spawn(|| {

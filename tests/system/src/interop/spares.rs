@@ -3,9 +3,8 @@
 use anyhow::Result;
 use quorate_testkit::{End, NodeSpec, Release, SMALL_JVM, Signal, TIMEOUT, logs, wait_for};
 
-use super::history::History;
 use super::{BROKER_VERSIONS, audit};
-use crate::brokers::clients::Clients;
+use crate::brokers::KafkaCluster;
 use crate::case::{Case, Stage};
 use crate::voters::spares::{kill_first_voters, pool, start, wait_for_output, wait_until};
 use crate::voters::transfer;
@@ -21,16 +20,14 @@ pub(super) fn cases() -> Vec<Case> {
 }
 
 fn broker(stage: &Stage, release: &Release) -> Result<String> {
-    let cluster = &mut start(stage, 10_000, "")?;
+    let cluster = &mut KafkaCluster::new(release, start(stage, 10_000, "")?);
     cluster.launch_brokers(&[11], &NodeSpec::broker(release, 1))?;
-    let mut clients = Clients::start(release, &stage.dir, &cluster.bootstrap_servers())?;
-    clients.execute("start-messages")?;
-    clients.wait_for_traffic()?;
+    let mut clients = cluster.start_clients("start-messages")?;
     kill_first_voters(stage, cluster, || clients.wait_for_traffic())?;
     // A broker that has lost the quorum is fenced after its session of nine seconds.
     std::thread::sleep(std::time::Duration::from_secs(12));
     let verified = clients.verify_messages()?;
-    History::default().update(cluster)?.check_fencings(&[])?;
+    cluster.check_fencings()?;
     cluster.nodes().try_for_each(audit::check_faults)?;
     Ok(format!("{verified}; the broker was never fenced"))
 }

@@ -77,12 +77,10 @@ final class Entities {
             user.createTopics(List.of(new NewTopic(topic, 1, (short) 1))).all().get();
             user.deleteTopics(List.of(topic)).all().get();
             try {
-                user.createTopics(List.of(new NewTopic("denied", 1, (short) 1))).all().get();
+                Topics.get(user.createTopics(List.of(new NewTopic("denied", 1, (short) 1))).all());
                 throw new IllegalStateException(name + " created a topic without an ACL");
-            } catch (ExecutionException error) {
-                if (!(error.getCause() instanceof TopicAuthorizationException)) {
-                    throw error;
-                }
+            } catch (TopicAuthorizationException expected) {
+                // The user has no ACL for this topic.
             }
         }
     }

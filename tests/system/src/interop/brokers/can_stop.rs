@@ -4,23 +4,20 @@ use anyhow::{Result, ensure};
 use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, SMALL_JVM, TIMEOUT, run, stdout_of};
 use quorate_wire::metadata::MetadataRecord;
 
-use super::{BROKERS, Clients};
+use super::BROKERS;
+use crate::brokers::KafkaCluster;
 use crate::case::{Case, Stage};
 use crate::interop::BROKER_VERSIONS;
-use crate::interop::history::History;
 
 pub(in crate::interop) fn cases() -> Vec<Case> {
     vec![Case::with_kafka("interop::can-stop", BROKER_VERSIONS[0], roll)]
 }
 
 fn roll(stage: &Stage, release: &Release) -> Result<String> {
+    let builder = stage.builder().controllers([NodeSpec::quorate()]);
     let mut cluster =
-        stage.builder().release(release).controllers([NodeSpec::quorate()]).format()?;
-    cluster.start_controllers()?;
-    cluster.launch_brokers(&BROKERS, &NodeSpec::broker(release, 3))?;
-    let mut clients = Clients::start(release, &stage.dir, &cluster.bootstrap_servers())?;
-    clients.execute("start-messages")?;
-    clients.wait_for_traffic()?;
+        KafkaCluster::with_brokers(builder, release, &BROKERS, &NodeSpec::broker(release, 3))?;
+    let mut clients = cluster.start_clients("start-messages")?;
     for id in BROKERS {
         stage.step(&format!("restart broker {id}"), || {
             let printed = wait(&cluster, id)?;
@@ -30,8 +27,8 @@ fn roll(stage: &Stage, release: &Release) -> Result<String> {
     }
     wait(&cluster, 11)?;
     // Producers would hide a short outage with their retries.
-    let mut history = History::default();
-    let topic = history.update(&mut cluster)?.topics["messages"];
+    let history = cluster.read_log()?;
+    let topic = history.topics["messages"];
     for entry in &history.entries {
         if let MetadataRecord::PartitionChange(change) = &entry.record
             && change.topic_id == topic
@@ -43,10 +40,8 @@ fn roll(stage: &Stage, release: &Release) -> Result<String> {
     cluster.start(13)?;
     wait(&cluster, 12)?;
     stage.step("Java has not fenced it yet", || {
-        cluster.end(1, End::Terminate)?;
         let java = NodeSpec::java(release).properties(SMALL_JVM);
-        cluster.replace(1, java.properties("broker.session.timeout.ms=600000"))?;
-        cluster.start(1)?;
+        cluster.restart_as(1, java.properties("broker.session.timeout.ms=600000"))?;
         wait(&cluster, 12)?;
         let verified = clients.verify_messages()?;
         Ok(format!("{verified}; {}", refuse_the_next(&mut cluster)?))

@@ -9,7 +9,8 @@ use quorate_testkit::{
 use quorate_wire::metadata::{MetadataRecord, PartitionChangeRecord};
 use serde_json::Value;
 
-use super::{BROKERS, Clients, Run};
+use super::{BROKERS, Run};
+use crate::brokers::KafkaCluster;
 use crate::brokers::requests::create_topic;
 use crate::case::{Case, Stage};
 use crate::interop::history::History;
@@ -30,18 +31,19 @@ pub(in crate::interop) fn cases() -> Vec<Case> {
 fn under_load(stage: &Stage, release: &Release) -> Result<String> {
     let mut run = start(stage, release)?;
     create_topic(&run.cluster, PAIR, 2, &[DEMOTED, PARTNER])?;
-    run.history.wait(&mut run.cluster, "a balanced cluster", is_balanced)?;
-    let tools = Tools::via_brokers(release, &run.cluster);
+    run.cluster.wait("a balanced cluster", is_balanced)?;
+    let tools = run.cluster.tools();
 
     stage.step("demote", || run.demote())?;
-    let demoted_at = run.history.end;
+    let demoted_at = run.cluster.history.end;
     stage.step("kafka-configs", || change_another_config(&tools))?;
     stage.step("kafka-leader-election", || {
         let line = "kafka-leader-election --election-type preferred --all-topic-partitions";
         tools.fails(line, &["PreferredLeaderNotAvailableException"])?;
         run.expect_demoted()
     })?;
-    let has_left = changes(&run.history).flat_map(|it| &it.isr).any(|isr| !isr.contains(&DEMOTED));
+    let has_left =
+        changes(&run.cluster.history).flat_map(|it| &it.isr).any(|isr| !isr.contains(&DEMOTED));
     ensure!(!has_left, "broker {DEMOTED} has left an ISR");
     stage.step("the broker restarts", || {
         run.shut_down_broker(DEMOTED, 0)?;
@@ -58,7 +60,7 @@ fn under_load(stage: &Stage, release: &Release) -> Result<String> {
     stage.step("it is the only in-sync replica", || run.stop_partner(&tools))?;
     stage.step("an automatic rebalance", || {
         run.restart_broker(PARTNER, 0)?;
-        run.history.wait(&mut run.cluster, "the rebalance", |history| {
+        run.cluster.wait("the rebalance", |history| {
             history.partitions.values().all(|it| match it.replicas[0] {
                 DEMOTED => it.leader != DEMOTED,
                 preferred => it.leader == preferred,
@@ -66,17 +68,17 @@ fn under_load(stage: &Stage, release: &Release) -> Result<String> {
         })?;
         run.expect_demoted()
     })?;
-    check_history(&run.history, demoted_at)?;
+    check_history(&run.cluster.history, demoted_at)?;
     stage.step("promote", || {
         let printed = stdout_of(&mut run.cluster.broker_command(&["promote", "11"]))?;
-        run.history.wait(&mut run.cluster, "the leaderships to return", is_balanced)?;
+        run.cluster.wait("the leaderships to return", is_balanced)?;
         run.clients.wait_for_traffic()?;
         Ok(printed.trim_end().replace('\n', "; "))
     })?;
 
     stage.step("messages", || run.clients.verify_messages())?;
-    run.history.update(&mut run.cluster)?.check_fencings(&run.stops)?;
-    let is_reordered = changes(&run.history).any(|change| change.replicas.is_some());
+    run.cluster.check_fencings()?;
+    let is_reordered = changes(&run.cluster.history).any(|change| change.replicas.is_some());
     ensure!(!is_reordered, "a list of replicas has changed");
     let messages = run.clients.ledger.acknowledged.len();
     drop(run.clients);
@@ -87,19 +89,15 @@ fn under_load(stage: &Stage, release: &Release) -> Result<String> {
 /// Unlike [`Run::start`], it creates no stream of topics.
 fn start(stage: &Stage, release: &Release) -> Result<Run> {
     let builder = stage.builder().properties("leader.imbalance.check.interval.seconds=2");
-    let mut cluster =
-        builder.release(release).controllers(vec![NodeSpec::quorate(); 3]).format()?;
-    cluster.start_controllers()?;
-    cluster.launch_brokers(&BROKERS, &NodeSpec::broker(release, 3))?;
-    let mut clients = Clients::start(release, &stage.dir, &cluster.bootstrap_servers())?;
-    clients.execute("start-messages")?;
-    clients.wait_for_traffic()?;
-    Ok(Run { cluster, clients, history: History::default(), ours: 3, stops: Vec::new(), kills: 0 })
+    let builder = builder.controllers(vec![NodeSpec::quorate(); 3]);
+    let cluster =
+        KafkaCluster::with_brokers(builder, release, &BROKERS, &NodeSpec::broker(release, 3))?;
+    Ok(Run { clients: cluster.start_clients("start-messages")?, cluster, ours: 3, kills: 0 })
 }
 
 impl Run {
     fn demote(&mut self) -> Result<String> {
-        let before = led(self.history.update(&mut self.cluster)?);
+        let before = led(self.cluster.read_log()?);
         let report = json(&self.cluster, &["demote", "11"])?;
         ensure!(before > 0 && report["movedLeaderships"] == before, "{report}");
         ensure!(report["changed"] == true && report["remainingLeaderships"] == 0, "{report}");
@@ -110,7 +108,7 @@ impl Run {
 
     /// Checks the committed log, without waiting.
     fn expect_demoted(&mut self) -> Result<String> {
-        let history = self.history.update(&mut self.cluster)?;
+        let history = self.cluster.read_log()?;
         ensure!(led(history) == 0, "broker {DEMOTED} leads {} partitions", led(history));
         let mut own = history.partitions.values().filter(|it| it.replicas.contains(&DEMOTED));
         ensure!(own.all(|it| it.isr.contains(&DEMOTED)), "broker {DEMOTED} is not in every ISR");
@@ -119,8 +117,12 @@ impl Run {
 
     fn stop_partner(&mut self, tools: &Tools) -> Result<String> {
         self.shut_down_broker(PARTNER, 0)?;
-        let is_taken_over = self.history.topic(PAIR).iter().all(|it| it.leader == DEMOTED);
-        ensure!(is_taken_over && led(&self.history) == 2, "{:?}", self.history.partitions);
+        let is_taken_over = self.cluster.history.topic(PAIR).iter().all(|it| it.leader == DEMOTED);
+        ensure!(
+            is_taken_over && led(&self.cluster.history) == 2,
+            "{:?}",
+            self.cluster.history.partitions
+        );
         tools.produce(PAIR, &["led by the demoted broker"])?;
         let report = json(&self.cluster, &["demote", "11"])?;
         ensure!(report["changed"] == false && report["remainingLeaderships"] == 2, "{report}");

@@ -1,13 +1,11 @@
 //! `cargo xtask interop upgrade`: brokers under load go from the oldest supported release to the
 //! newest under Quorate controllers. Then kafka-features raises the feature levels.
 
-use std::path::Path;
-
 use anyhow::{Result, ensure};
 use quorate_testkit::{NodeSpec, Release, Tools};
 
-use super::{BROKERS, Run, clients};
-use crate::case::Case;
+use super::{BROKERS, Run};
+use crate::case::{Case, Stage};
 use crate::interop::{BROKER_VERSIONS, audit};
 use crate::step::step;
 
@@ -15,27 +13,24 @@ const CHECK: &str = "interop upgrade";
 
 pub(in crate::interop) fn case() -> Case {
     let [new, old] = BROKER_VERSIONS;
-    Case::new(format!("interop::upgrade::kafka-{old}-to-{new}"), |stage| {
-        run(&stage.binary, &stage.dir)
-    })
+    Case::new(format!("interop::upgrade::kafka-{old}-to-{new}"), run)
 }
 
-fn run(binary: &Path, dir: &Path) -> Result<String> {
-    clients::require_kcat()?;
+fn run(stage: &Stage) -> Result<String> {
     let [new, old] = BROKER_VERSIONS.map(Release::installed);
     let (new, old) = (new?, old?);
     println!("{CHECK}: start the cluster ...");
-    let mut run = Run::start(&old, 3, binary, dir)?;
+    let mut run = Run::start(stage, &old, 3)?;
     let tools = Tools::via_brokers(&new, &run.cluster);
     let upgrade = format!("kafka-features upgrade --release-version {}", new.family());
-    let features = run.history.update(&mut run.cluster)?.features.clone();
-    let from = run.history.level("metadata.version");
+    let features = run.cluster.read_log()?.features.clone();
+    let from = run.cluster.history.level("metadata.version");
 
     for id in BROKERS {
         if Some(&id) == BROKERS.last() {
             step(CHECK, "one old broker blocks the new features", || {
                 tools.fails(&upgrade, &[&format!("Broker {id} ")])?;
-                let now = &run.history.update(&mut run.cluster)?.features;
+                let now = &run.cluster.read_log()?.features;
                 ensure!(*now == features, "a rejected upgrade changed {features:?} to {now:?}");
                 Ok(String::new())
             })?;
@@ -48,9 +43,9 @@ fn run(binary: &Path, dir: &Path) -> Result<String> {
     }
     step(CHECK, &upgrade, || {
         tools.succeeds(&upgrade, &["metadata.version was upgraded"])?;
-        Ok(format!("{:?}", run.history.update(&mut run.cluster)?.features))
+        Ok(format!("{:?}", run.cluster.read_log()?.features))
     })?;
-    let to = run.history.level("metadata.version");
+    let to = run.cluster.history.level("metadata.version");
     ensure!(to > from, "metadata.version went from {from} to {to}");
     step(CHECK, "restart a broker and a controller at the new level", || {
         run.shut_down_broker(BROKERS[0], 0)?;

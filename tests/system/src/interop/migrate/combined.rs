@@ -11,9 +11,9 @@ use quorate_testkit::{
 
 use super::view::View;
 use super::{AUTHORIZER, finish, migrate_check, wait_until_healthy};
+use crate::brokers::KafkaCluster;
 use crate::brokers::clients::Clients;
 use crate::case::Stage;
-use crate::interop::history::{BrokerEvent, History};
 
 const OLD: i32 = 1;
 const NEW: [i32; 3] = [2, 3, 4];
@@ -43,7 +43,7 @@ pub(super) fn run(stage: &Stage, release: &Release) -> Result<usize> {
     format(&cluster, OLD, release.java(STORAGE), &[])?;
     cluster.start(OLD)?;
     let clients = Clients::start(release, &stage.dir, &address)?;
-    let mut run = Run { binary, cluster, clients, history: History::default(), stops: Vec::new() };
+    let mut run = Run { binary, cluster: KafkaCluster::new(release, cluster), clients };
     run.wait_for_broker()?;
     run.clients.execute("start-messages")?;
     run.clients.wait_for_traffic()?;
@@ -73,7 +73,7 @@ pub(super) fn run(stage: &Stage, release: &Release) -> Result<usize> {
     stage.step("metadata", || before.compare(&run.view()?))?;
     run.clients.execute(&format!("populate last {OLD} {OLD}"))?;
     stage.step("messages", || run.clients.verify_messages())?;
-    run.history.update(&mut run.cluster)?.check_fencings(&run.stops)?;
+    run.cluster.check_fencings()?;
     let messages = run.clients.ledger.acknowledged.len();
     drop(run.clients);
     finish(&stage.name, &mut run.cluster)?;
@@ -98,26 +98,22 @@ fn format(cluster: &ProcessCluster, id: i32, mut tool: Command, flags: &[&str]) 
 
 struct Run<'a> {
     binary: &'a Path,
-    cluster: ProcessCluster,
+    cluster: KafkaCluster,
     clients: Clients,
-    history: History,
-    stops: Vec<BrokerEvent>,
 }
 
 impl Run<'_> {
     fn restart(&mut self, spec: &NodeSpec) -> Result<String> {
-        self.stops.push(self.history.update(&mut self.cluster)?.stop_of(OLD)?);
-        self.cluster.end(OLD, End::Terminate)?;
-        self.cluster.replace(OLD, spec.clone())?;
-        self.cluster.start(OLD)?;
+        self.cluster.expect_stop(OLD)?;
+        self.cluster.restart_as(OLD, spec.clone())?;
         self.wait_for_broker()?;
         self.clients.wait_for_traffic()?;
         Ok(String::new())
     }
 
     fn wait_for_broker(&mut self) -> Result<()> {
-        let previous = self.stops.last().map(|stop| stop.epoch);
-        self.history.wait(&mut self.cluster, "the broker to be unfenced", |history| {
+        let previous = self.cluster.stops.last().map(|stop| stop.epoch);
+        self.cluster.wait("the broker to be unfenced", |history| {
             history.broker(OLD).is_ok_and(|broker| !broker.fenced && Some(broker.epoch) > previous)
         })
     }

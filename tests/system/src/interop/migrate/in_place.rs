@@ -17,10 +17,10 @@ use serde_json::json;
 
 use super::view::View;
 use super::{AUTHORIZER, Quorum, finish, migrate_check, wait_until_healthy};
+use crate::brokers::KafkaCluster;
 use crate::brokers::clients::Clients;
 use crate::case::Stage;
 use crate::interop::audit;
-use crate::interop::history::{BrokerEvent, History};
 use crate::step::step;
 
 const CONTROLLERS: [i32; 3] = [1, 2, 3];
@@ -38,11 +38,12 @@ pub(super) fn run(
     quorum: Quorum,
     brokers: &[i32],
 ) -> Result<usize> {
-    let Stage { name: check, binary, dir } = stage;
+    let Stage { name: check, binary, .. } = stage;
     let java = NodeSpec::java(release);
     let builder = stage.builder().static_voters(quorum == Quorum::Static);
     let builder = builder.properties(AUTHORIZER).properties(SNAPSHOTS);
-    let mut cluster = builder.controllers(CONTROLLERS.map(|_| java.clone())).start()?;
+    let builder = builder.controllers(CONTROLLERS.map(|_| java.clone()));
+    let mut cluster = KafkaCluster::new(release, builder.start()?);
     let spec = NodeSpec::broker(release, brokers.len().try_into()?).properties(AUTHORIZER);
     // The other runs follow the runbook for `quorate run`.
     let uses_launcher = quorum == Quorum::Dynamic && release.version() == VERSIONS[0];
@@ -52,14 +53,11 @@ pub(super) fn run(
     let logins = brokers.iter().map(|&id| start_broker(&mut cluster, id, &spec));
     let login = logins.collect::<Result<Vec<_>>>()?.join(",");
     brokers.iter().chain(&[TARGET]).try_for_each(|&id| cluster.wait_for_broker(id))?;
-    let mut history = History::default();
-    let stop = history.update(&mut cluster)?.stop_of(TARGET)?;
+    cluster.expect_stop(TARGET)?;
     cluster.end(TARGET, End::Terminate)?;
-    let mut clients = Clients::start(release, dir, &cluster.bootstrap_servers())?;
-    clients.execute("start-messages")?;
-    clients.wait_for_traffic()?;
+    let clients = cluster.start_clients("start-messages")?;
 
-    let mut run = Run { binary, quorum, cluster, clients, history, stop, login, names: Vec::new() };
+    let mut run = Run { binary, quorum, cluster, clients, login, names: Vec::new() };
     run.migrate(&format!("{check}, to Quorate"), "from-java", &launched(NodeSpec::quorate()))?;
     if uses_launcher {
         step(check, "the scripts' other calls", || check_script_calls(&mut run.cluster))?;
@@ -111,11 +109,8 @@ fn start_broker(cluster: &mut ProcessCluster, id: i32, spec: &NodeSpec) -> Resul
 struct Run<'a> {
     binary: &'a Path,
     quorum: Quorum,
-    cluster: ProcessCluster,
+    cluster: KafkaCluster,
     clients: Clients,
-    history: History,
-    /// The shutdown of [`TARGET`].
-    stop: BrokerEvent,
     /// The SCRAM listeners of the other brokers.
     login: String,
     /// Each name is that of a user and of a topic that is being reassigned.
@@ -140,7 +135,7 @@ impl<'a> Run<'a> {
     fn populate(&mut self, name: &'a str) -> Result<String> {
         self.clients.execute(&format!("populate {name} {SOURCE} {TARGET}"))?;
         self.names.push(name);
-        let mut entries = self.history.update(&mut self.cluster)?.entries.iter();
+        let mut entries = self.cluster.read_log()?.entries.iter();
         let last = entries.rfind(|it| matches!(it.record, MetadataRecord::AccessControlEntry(_)));
         let offset = last.context("the log has no ACL")?.offset;
         for node in self.cluster.controllers() {
@@ -161,18 +156,15 @@ impl<'a> Run<'a> {
         }
         self.cluster.end(id, End::Terminate)?;
         // The two implementations log faults differently, so each gets its own file.
-        let node = self.cluster.node(id)?;
-        audit::check_faults(node)?;
-        let name = if node.is_java() { "java.log" } else { "quorate.log" };
-        fs::rename(node.log(), node.log().with_file_name(name))?;
-        self.cluster.replace(id, to.clone())?;
-        self.cluster.start(id)?;
+        audit::check_faults(self.cluster.node(id)?)?;
+        self.cluster.rotate_output(id)?;
+        self.cluster.restart_as(id, to.clone())?;
 
         // The new process has to fetch these writes before it counts as caught up.
         self.probe(&self.login.clone())?;
         wait_until_healthy(&mut self.cluster)?;
         self.clients.wait_for_traffic()?;
-        self.history.update(&mut self.cluster)?.check_fencings(&[self.stop])
+        self.cluster.check_fencings()
     }
 
     fn probe(&mut self, login: &str) -> Result<()> {
@@ -202,13 +194,12 @@ impl<'a> Run<'a> {
     /// the SCRAM keys, which no listing shows.
     fn restart_target(&mut self, login: &str) -> Result<String> {
         fs::remove_dir_all(self.cluster.node(TARGET)?.log_dir())?;
-        self.cluster.start(TARGET)?;
-        self.cluster.wait_for_broker(TARGET)?;
-        self.history.wait(&mut self.cluster, "the reassignments to complete", |history| {
+        self.cluster.start_brokers(&[TARGET])?;
+        self.cluster.wait("the reassignments to complete", |history| {
             self.names.iter().all(|name| history.topic(name).iter().any(|p| p.replicas == [TARGET]))
         })?;
         self.probe(login)?;
-        self.history.check_fencings(&[self.stop])?;
+        self.cluster.check_fencings()?;
         Ok(String::new())
     }
 }
