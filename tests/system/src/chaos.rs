@@ -56,14 +56,20 @@ pub(crate) struct Options {
     /// Inject nine kinds of fault once each, briefly, into a small cluster.
     #[arg(long, conflicts_with = "duration")]
     quick: bool,
+    /// End as soon as every kind of fault has taken effect.
+    #[arg(long, conflicts_with_all = ["duration", "plant", "quick"])]
+    each_kind: bool,
 }
 
-pub(crate) fn case(Options { duration, seed, plant, quick }: Options) -> Case {
+pub(crate) fn case(Options { duration, seed, plant, quick, each_kind }: Options) -> Case {
     let duration = (!quick).then_some(duration);
     Case::with_kafka(if plant { "chaos::plant" } else { "chaos" }, KAFKA, move |stage, _| {
         let seed = seed.unwrap_or(SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs());
         println!("chaos: seed {seed}");
-        fs::write(stage.dir.join(FLAGS_FILE), serde_json::to_vec(&(duration, seed, plant))?)?;
+        fs::write(
+            stage.dir.join(FLAGS_FILE),
+            serde_json::to_vec(&(duration, seed, plant, each_kind))?,
+        )?;
         let limit = Duration::from_secs(duration.unwrap_or(0)) + OVERTIME;
         confine::run_within(limit, "chaos", stage, Users::OnlyRoot)
             .with_context(|| format!("seed {seed}"))?;
@@ -73,14 +79,15 @@ pub(crate) fn case(Options { duration, seed, plant, quick }: Options) -> Case {
 
 fn run(stage: &Stage) -> Result<()> {
     let flags = fs::read(stage.binary.with_file_name(FLAGS_FILE))?;
-    let (duration, seed, is_planted): (Option<u64>, u64, bool) = serde_json::from_slice(&flags)?;
+    let (duration, seed, is_planted, each_kind): (Option<u64>, u64, bool, bool) =
+        serde_json::from_slice(&flags)?;
     let size = if duration.is_none() || is_planted { Size::SMALL } else { Size::REAL };
     // The planted election needs a broker that has every partition.
     let mut site =
         stage.step_for("start", || Ok((Site::start(stage, size, !is_planted)?, String::new())))?;
     let schedule = duration.map(Duration::from_secs).map_or_else(Schedule::quick, Schedule::timed);
     let start = Instant::now();
-    let counts = Injector::new(&mut site, schedule, seed).run()?;
+    let counts = Injector::new(&mut site, schedule, seed).run(each_kind)?;
     let seconds = start.elapsed().as_secs();
     let summary = match is_planted {
         true => plant::run(stage, &mut site)?,

@@ -77,11 +77,14 @@ impl<'a> Injector<'a> {
     }
 
     /// Runs rounds, and leaves the cluster healthy.
-    pub(super) fn run(mut self) -> Result<Counts> {
+    pub(super) fn run(mut self, ends_with_each_kind: bool) -> Result<Counts> {
         let (mut round, mut result) = (0, Ok(()));
         while result.is_ok() && !self.schedule.is_finished(self.faults.elapsed()) {
             round += 1;
             result = self.round(round).with_context(|| format!("round {round}"));
+            if ends_with_each_kind && self.counts.missing().is_empty() && self.site().repairs > 0 {
+                break;
+            }
         }
         let repairs = self.faults.cluster.repairs;
         self.faults.say(&format!("faults: {}; repairs: {repairs}", self.counts));
