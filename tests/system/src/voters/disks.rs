@@ -41,7 +41,8 @@ fn controllers(stage: &Stage, rounds: u16) -> Result<String> {
 
 fn library(rounds: u16) -> Result<String> {
     let mut test = cargo();
-    test.args(["test", "--workspace", "--test", "app", "--", "--nocapture", "disks_are_replaced"]);
+    test.args(["test", "--workspace", "--test=node", "disks_are_replaced"]);
+    test.args(["--", "--ignored", "--nocapture"]);
     let printed = String::from_utf8(output(test.env("QUORATE_DISK_ROUNDS", rounds.to_string()))?)?;
     let result = printed.lines().find(|line| line.contains("disks replaced"));
     Ok(result.context("the test did not run")?.to_owned())
