@@ -59,7 +59,12 @@ const BROKER: &str = "auto.create.topics.enable=false\n\
     replica.socket.timeout.ms=10000\n";
 
 /// A producer never gives a message up, so each must be stored exactly once.
+///
+/// Kafka's producer limits its requests for each connection, not for each partition. While a batch
+/// waits at an old leader, five later ones can reach the new leader. That broker then no longer
+/// recognizes the retry, and rejects it forever as out of order. One request at a time prevents this.
 const CLIENT: &str = "security.protocol=SSL\n\
+    max.in.flight.requests.per.connection=1\n\
     request.timeout.ms=10000\n\
     delivery.timeout.ms=1800000\n\
     max.block.ms=1800000\n";
