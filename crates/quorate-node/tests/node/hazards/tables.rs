@@ -39,7 +39,8 @@ fn is_found(name: &str) -> bool {
         return true;
     }
     if let Some((check, step)) = name.split_once(": ") {
-        let path = root().join(format!("tests/system/src/interop/{check}.rs"));
+        let file = if ["follow", "lead"].contains(&check) { "mixed" } else { check };
+        let path = root().join(format!("tests/system/src/interop/{file}.rs"));
         assert!(read(&path).contains(&format!("\"{step}")), "{} has no {step:?}", path.display());
         return true;
     }
