@@ -1,7 +1,7 @@
 //! `cargo xtask planted`: proof that the checks detect bugs.
 //!
 //! Each patch in `xtask/planted` introduces one bug. A copy of the source gets all of them behind
-//! [`switches`], and is built once. "Planted bugs" in `docs/testing.md` describes the format.
+//! switches, and is built once. "Planted bugs" in `docs/testing.md` describes the format.
 
 mod detect;
 mod patch;
