@@ -44,23 +44,16 @@ fn a_seed_is_one_run_in_full() {
     run_twice(2..5);
 }
 
-fn run_first_seed(scenario: &'static Scenario) {
-    let (statistics, failed) = run_seeds(scenario, 0..1, Options::with_jobs(1), &Ledger).unwrap();
-    assert_eq!(failed, None, "{}", scenario.name);
-    assert_eq!(statistics.runs, 1);
-}
-
+/// The gate runs all scenarios in the optimized simulator.
 #[test]
 fn a_few_scenarios_hold() {
     for name in ["isolated-leader", "killed-leader", "single-voter"] {
-        run_first_seed(scenarios::find(name).unwrap());
+        let scenario = scenarios::find(name).unwrap();
+        let (statistics, failed) =
+            run_seeds(scenario, 0..1, Options::with_jobs(1), &Ledger).unwrap();
+        assert_eq!(failed, None, "{name}");
+        assert_eq!(statistics.runs, 1);
     }
-}
-
-#[test]
-#[ignore = "slow; the gate runs it"]
-fn every_scenario_holds() {
-    scenarios::ALL.iter().for_each(run_first_seed);
 }
 
 #[test]
