@@ -9,9 +9,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use quorate_system_tests::checks::{self, Check};
 use quorate_testkit::kafka::VERSIONS;
-use quorate_testkit::stdout_of;
+use quorate_testkit::{Release, stdout_of};
 
 use crate::binary;
 use crate::step::{cargo, output, remove_package_variables, root, succeed, target};
@@ -32,6 +33,20 @@ pub(crate) fn nightly(options: &NightlyOptions) -> Result<String> {
         (Err(release), Err(search)) => Err(search.context(format!("{release:#}"))),
         (release, search) => Ok(format!("{}; {}", release?, search?)),
     }
+}
+
+/// Returns the tests of a suite whose names contain one of the words, or all without words.
+fn select(suite: &str, words: &[String]) -> Result<Vec<(String, Check)>> {
+    let mut tests = Vec::new();
+    for check in checks::all().filter(|check| check.suite == suite) {
+        tests.extend(check.tests()?.into_iter().map(|(name, _)| (name, check)));
+    }
+    for word in words {
+        let is_known = tests.iter().any(|(name, _)| name.contains(word));
+        ensure!(is_known, "no test of {suite} contains {word:?}; see tests/checks.txt");
+    }
+    tests.retain(|(name, _)| words.is_empty() || words.iter().any(|word| name.contains(word)));
+    Ok(tests)
 }
 
 /// The checkout under test.
@@ -106,7 +121,7 @@ impl Suite {
 
     /// Downloads Kafka, and writes the archives from which its JVMs start faster.
     fn prepare_kafka(&mut self) -> Result<()> {
-        succeed(self.timed(std::env::current_exe()?).args(["kafka", "get"]).args(VERSIONS))?;
+        VERSIONS.iter().try_for_each(|version| Release::install(version).map(drop))?;
         let archives = target().join("class-archives");
         succeed(self.timed(".ci/archive-classes").arg(&archives).args(VERSIONS))?;
         self.variables.push(("QUORATE_CLASS_ARCHIVES", archives.into()));
@@ -142,7 +157,7 @@ impl Suite {
         nextest.args(["nextest", "run", "--locked", "--workspace", "--test=checks"]);
         nextest.args(["--profile=long", "--run-ignored=only", "--no-tests=fail"]);
         nextest.envs(self.variables.clone());
-        nextest.env(quorate_system_tests::checks::SEED_VARIABLE, seed.to_string());
+        nextest.env(checks::SEED_VARIABLE, seed.to_string());
         nextest
     }
 

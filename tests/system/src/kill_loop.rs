@@ -136,6 +136,10 @@ pub fn run(options: &Options) -> Result<String> {
         }
         (Some(_), Err(error)) => {
             let found: Found = error.downcast()?;
+            // A busy machine causes these too.
+            if ["progress", "settle"].contains(&found.check) {
+                bail!("a timeout is no detection: {found}; seed {seed}, see {}", dir.display());
+            }
             println!("kill-loop: {found}");
             clean_up(&dir, keep)?;
             Ok(format!("caught in round {} by {}", rounds_done + 1, found.check))

@@ -5,7 +5,7 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 use quorate_system_tests::checks::{self, RELEASE};
 
-use super::{Commit, Suite};
+use super::{Commit, Suite, select};
 use crate::binary;
 
 /// Flags of `cargo xtask release`.
@@ -53,6 +53,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
 }
 
 fn run_part(part: &str, seed: u64, words: &[String]) -> Result<()> {
+    select(part, words)?;
     let mut suite = Suite::prepare(part)?;
     if part == "cluster" {
         suite.prepare_kafka()?;

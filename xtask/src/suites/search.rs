@@ -11,13 +11,16 @@ use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
-use quorate_system_tests::checks::{self, Check};
+use quorate_system_tests::checks::Check;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{Commit, Suite};
+use super::{Commit, Suite, select};
 
 /// No check uses more seeds than this in one run.
 const SEEDS_PER_RUN: u64 = 10_000;
+
+/// A test counts as hung after this time, plus twice the time that its line states.
+const HANG_MINUTES: u64 = 30;
 
 /// The exit code of cargo-nextest after a failed test. Its other errors say nothing about a test.
 const TEST_FAILED: i32 = 100;
@@ -73,8 +76,10 @@ impl Queue {
 }
 
 pub(crate) fn run(options: &Options) -> Result<String> {
-    let (commit, mut queue) =
-        (Commit::current()?, Queue { tests: select(&options.words)?, ..Queue::default() });
+    let (commit, mut queue) = (
+        Commit::current()?,
+        Queue { tests: select("search", &options.words)?, ..Queue::default() },
+    );
     let limit = Duration::from_secs(u64::from(options.minutes) * 60);
     ensure!(queue.next(limit).is_some(), "no selected test fits in {} minutes", options.minutes);
     let mut suite = Suite::prepare("search")?;
@@ -85,6 +90,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         queue.started = serde_json::from_slice(&text).with_context(problem)?;
     }
     let (deadline, mut passed, mut findings) = (Instant::now() + limit, 0, Vec::new());
+    let mut stopped = String::new();
     while let Some((name, check)) = queue.next(deadline.saturating_duration_since(Instant::now())) {
         let seed = queue.start(&name, commit.seed()?, UNIX_EPOCH.elapsed()?.as_secs());
         fs::write(history.with_extension("tmp"), serde_json::to_vec(&queue.started)?)?;
@@ -92,28 +98,37 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         let command = check.command.replace("SEED", &seed.to_string());
         println!("search: {name} (cargo xtask {command}) ...");
         let (start, log) = (Instant::now(), suite.dir.join(format!("{seed}.log")));
-        let status = run_until(suite.nextest(seed).args(["--", "--exact", &name]), deadline, &log)?;
+        let overdue = start + Duration::from_secs((HANG_MINUTES + 2 * check.minutes) * 60);
+        let mut nextest = suite.nextest(seed);
+        let status =
+            run_until(nextest.args(["--", "--exact", &name]), deadline.min(overdue), &log)?;
+        let seconds = start.elapsed().as_secs();
         queue.spent[usize::from(check.is_seeded())] += start.elapsed();
-        match status.map(|status| status.code()) {
-            Some(Some(0)) => passed += 1,
-            Some(Some(TEST_FAILED)) => {
-                println!("{}search: FINDING in {name}", String::from_utf8_lossy(&fs::read(&log)?));
-                findings.push(format!("{name} (cargo xtask {command}; see {})", log.display()));
-                // One finding for each test is enough.
-                queue.tests.retain(|(other, _)| *other != name);
+        let outcome = match status.map(|status| status.code()) {
+            Some(Some(0)) => {
+                passed += 1;
+                fs::remove_file(log)?;
                 continue;
             }
+            None if deadline < overdue => {
+                stopped = format!("; {name} was stopped after {seconds} s, see {}", log.display());
+                break;
+            }
+            None => "did not end",
+            Some(Some(TEST_FAILED)) => "failed",
             Some(_) => bail!("cargo-nextest could not run {name}: see {}", log.display()),
-            None => println!("search: the time is up, so {name} was stopped without a result"),
-        }
-        fs::remove_file(log)?;
+        };
+        println!("{}search: {name} {outcome}", String::from_utf8_lossy(&fs::read(&log)?));
+        findings.push(format!("{name} {outcome} (cargo xtask {command}; see {})", log.display()));
+        // One finding for each test is enough.
+        queue.tests.retain(|(other, _)| *other != name);
     }
     suite.print_slowest()?;
     let never = queue.tests.iter().filter(|(name, _)| !queue.started.contains_key(name)).count();
     let summary =
-        format!("{passed} runs passed on {commit}; {never} tests have never started here");
-    ensure!(findings.is_empty(), "findings in {}; {summary}", findings.join(", "));
-    ensure!(passed > 0, "no test finished in {} minutes; give it more time", options.minutes);
+        format!("{passed} runs passed on {commit}; {never} tests have never started here{stopped}");
+    ensure!(findings.is_empty(), "{}; {summary}", findings.join(", "));
+    ensure!(passed > 0, "no test finished, so give it more time; {summary}");
     Ok(summary)
 }
 
@@ -131,19 +146,6 @@ fn run_until(command: &mut Command, deadline: Instant, log: &Path) -> Result<Opt
     kill_process(Pid::from_child(&child), Signal::TERM)?;
     child.wait()?;
     Ok(None)
-}
-
-fn select(words: &[String]) -> Result<Vec<(String, Check)>> {
-    let mut tests = Vec::new();
-    for check in checks::all().filter(|check| check.suite == "search") {
-        tests.extend(check.tests()?.into_iter().map(|(name, _)| (name, check)));
-    }
-    for word in words {
-        let is_known = tests.iter().any(|(name, _)| name.contains(word));
-        ensure!(is_known, "no test of the search contains {word:?}; see tests/checks.txt");
-    }
-    tests.retain(|(name, _)| words.is_empty() || words.iter().any(|word| name.contains(word)));
-    Ok(tests)
 }
 
 #[cfg(test)]
@@ -184,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_misspelled_word_is_an_error() {
-        assert_eq!(select(&["scenario-moves".into()]).unwrap().len(), 1);
-        assert!(select(&["brokers".into(), "borkers".into()]).is_err());
+        assert_eq!(select("search", &["scenario-moves".into()]).unwrap().len(), 1);
+        assert!(select("search", &["brokers".into(), "borkers".into()]).is_err());
     }
 }
