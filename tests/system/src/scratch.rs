@@ -72,9 +72,9 @@ pub fn cargo_in(source: &Path, output: &Path) -> Result<Command> {
     Ok(command)
 }
 
-/// Writes an executable shell script.
+/// Writes an executable script. Unlike dash, Bash passes on variables such as `CARGO_BIN_EXE_a-b`.
 pub(crate) fn write_script(path: &Path, line: &str) -> Result<()> {
-    fs::write(path, format!("#!/bin/sh\n{line}\n"))
+    fs::write(path, format!("#!/usr/bin/env bash\n{line}\n"))
         .and_then(|()| fs::set_permissions(path, Permissions::from_mode(0o755)))
         .with_context(|| path.display().to_string())
 }
