@@ -51,6 +51,10 @@ impl Detector {
             else {
                 continue;
             };
+            // The tests of a macro start only under Cargo, and no switch works in a macro.
+            if message["target"]["kind"][0] == "proc-macro" {
+                continue;
+            }
             let dir = path("manifest_path").context("no manifest")?.with_file_name("");
             let listed = stdout_of(Command::new(&executable).args(["--list", "--format=terse"]))?;
             for name in listed.lines().filter_map(|line| line.strip_suffix(": test")) {
