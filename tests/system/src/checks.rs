@@ -5,6 +5,7 @@ use clap::{Parser, Subcommand};
 
 use crate::Group;
 use crate::case::Case;
+use crate::step::target;
 
 const LIST: &str = include_str!("../../checks.txt");
 
@@ -43,10 +44,14 @@ impl Check {
         self.command.split(' ').any(|word| word == SEED)
     }
 
-    /// Returns the arguments of `cargo xtask`, with the suite's seed.
+    /// Returns the arguments of `cargo xtask`, with the suite's seed and Cargo's target directory.
     pub fn arguments(&self) -> impl Iterator<Item = String> + use<> {
         let seed = std::env::var(SEED_VARIABLE).unwrap_or_else(|_| "1".to_owned());
-        self.command.split(' ').map(move |word| if word == SEED { &seed } else { word }.to_owned())
+        self.command.split(' ').map(move |word| match word.strip_prefix("target/") {
+            Some(path) => target().join(path).display().to_string(),
+            None if word == SEED => seed.clone(),
+            None => word.to_owned(),
+        })
     }
 
     /// Returns the name and the case of each test. A tool of xtask is one test, without a case.

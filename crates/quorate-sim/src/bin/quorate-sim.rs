@@ -22,13 +22,13 @@ struct Options {
     #[arg(long, default_value = "default")]
     scenario: String,
     /// The number of seeds to run.
-    #[arg(long, default_value_t = 300)]
+    #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
     /// The first of these seeds.
     #[arg(long, value_name = "SEED", default_value_t = 0, conflicts_with_all = ["seed", "resume"])]
     first_seed: u64,
     /// Runs only this seed.
-    #[arg(long, conflicts_with = "seeds")]
+    #[arg(long, conflicts_with = "seeds", value_parser = clap::value_parser!(u64).range(..u64::MAX))]
     seed: Option<u64>,
     /// The number of seeds to run in parallel.
     #[arg(long, default_value_t = 2)]
