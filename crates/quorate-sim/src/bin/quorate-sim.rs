@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::Parser;
@@ -10,6 +10,7 @@ use quorate_sim::app::{self, Apps, Chain, leases};
 #[cfg(feature = "controller")]
 use quorate_sim::controller::{self, Controllers};
 use quorate_sim::scenarios::{self, Scenario};
+use quorate_sim::statistics::Statistics;
 use quorate_sim::workload::{Ledger, Workload};
 use quorate_sim::{Failure, checkers, runner, story};
 
@@ -30,6 +31,10 @@ struct Options {
     /// Runs only this seed.
     #[arg(long, conflicts_with = "seeds", value_parser = clap::value_parser!(u64).range(..u64::MAX))]
     seed: Option<u64>,
+    /// Stops as soon as each rare event of the scenario has occurred in 1% of `--seeds`, and fails
+    /// if that never happens.
+    #[arg(long, conflicts_with_all = ["seed", "resume", "against"])]
+    until_covered: bool,
     /// The number of seeds to run in parallel.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
@@ -162,8 +167,11 @@ fn simulate(
     }
     let how = runner::Options { jobs: options.jobs, silent: &options.without };
     let resume = options.resume.as_deref();
-    let ((statistics, failed), spent) =
-        runner::run_many_from(options.first_seed, scenario, options.seeds, how, resume, workload)?;
+    let ((statistics, failed), spent) = if options.until_covered {
+        run_until_covered(options, scenario, how, workload)?
+    } else {
+        runner::run_many_from(options.first_seed, scenario, options.seeds, how, resume, workload)?
+    };
     if options.scenario != ALL {
         print!("{}", statistics.table());
     }
@@ -172,7 +180,7 @@ fn simulate(
         None => {
             // What hardly ever happens is hardly ever checked.
             let rare = statistics.rare(scenario.name);
-            if statistics.runs >= ENOUGH && !rare.is_empty() {
+            if (options.until_covered || statistics.runs >= ENOUGH) && !rare.is_empty() {
                 return Ok(Err(format!("in less than 1 % of the seeds: {}", rare.join(", "))));
             }
             Ok(Ok(format!("{}: {}", scenario.name, statistics.summary(spent))))
@@ -183,6 +191,30 @@ fn simulate(
 /// From so many seeds on, everything that a scenario is there to provoke has to show in one of a
 /// hundred.
 const ENOUGH: u64 = 1000;
+
+/// The number of seeds after which `--until-covered` looks at the counters.
+const GROUP: u64 = 20;
+
+/// Runs seeds until the remaining ones could not change the verdict of the 1% rule.
+fn run_until_covered(
+    options: &Options,
+    scenario: &'static Scenario,
+    how: runner::Options<'_>,
+    workload: &impl Workload,
+) -> Result<(runner::Ended, Duration)> {
+    let (start, mut statistics) = (Instant::now(), Statistics::default());
+    loop {
+        let first = options.first_seed + statistics.runs;
+        let seeds = first..first + GROUP.min(options.seeds - statistics.runs);
+        let (more, failed) = runner::run_seeds(scenario, seeds, how, workload)?;
+        statistics.merge(&more);
+        let at_worst = Statistics { runs: options.seeds, ..statistics.clone() };
+        let is_covered = at_worst.rare(scenario.name).is_empty();
+        if failed.is_some() || is_covered || statistics.runs == options.seeds {
+            return Ok(((statistics, failed), start.elapsed()));
+        }
+    }
+}
 
 fn one(
     options: &Options,

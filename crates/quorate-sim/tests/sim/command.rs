@@ -80,6 +80,19 @@ fn a_range_can_start_at_any_seed() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
+fn a_run_for_coverage_ends_early_only_if_no_event_can_be_rare() {
+    let run = |scenario, seeds| {
+        last_line(&sim(&["--scenario", scenario, "--seeds", seeds, "--until-covered"]))
+    };
+    let uncovered = run("default", "1");
+    assert!(uncovered.starts_with("FAIL sim: in less than 1 % of the seeds: "), "{uncovered}");
+    // This scenario has no rare event of its own.
+    let covered = run("slow-start", "1000");
+    assert!(covered.starts_with("PASS sim: slow-start: 20 seeds,"), "{covered}");
+}
+
+#[test]
 fn unknown_names_are_told_with_the_known_ones() {
     let output = sim(&["--without", "one-vot"]);
     assert!(!output.status.success());
