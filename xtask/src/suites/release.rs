@@ -57,8 +57,6 @@ fn run_part(part: &str, seed: u64, words: &[String]) -> Result<()> {
     let mut suite = Suite::prepare(part)?;
     if part == "cluster" {
         suite.prepare_kafka()?;
-        let mut image = suite.timed("packaging/image/build.sh");
-        suite.build(image.arg("--profile=lto"), "lto", binary::SELF_CONTAINED_OVERRIDE)?;
         let mut package = suite.timed("cargo");
         suite.build(
             package.args(["build", "--locked", "--profile=lto"]),
