@@ -176,11 +176,7 @@ pub(super) fn check_reporter(stage: &Stage, release: &Release) -> Result<String>
     };
     let pair =
         Pair::start(stage, release, NodeSpec::java(release).kafka_opts(&class_path), configure)?;
-    let [java, ours] = wait_for("the offline partitions", TIMEOUT, || {
-        let has_them =
-            |it: &Scrape| select(it, "offlinepartitions").is_ok_and(|it| *it[0].1 == 3.0);
-        Ok(Some(pair.scrape()?).filter(|both| both.iter().all(has_them)))
-    })?;
+    let [java, ours] = pair.scrape()?;
     // Text is a label here, and each cluster has its own ids.
     let without_ids = |scrape: Scrape| -> Scrape {
         let mask = |series: String| match series.split_once("d=\"") {
@@ -222,6 +218,13 @@ impl Pair {
             create_topic(&cluster, "offline", 3, &[102])?;
             Task::stop_all(fenced.heartbeats().take())?;
             fenced.leave(false)?;
+            // Quorate samples its metrics twice per second, and Java updates its own after a commit.
+            wait_for("the offline partitions in the metrics", TIMEOUT, || {
+                let has_them = scrape(&address)?.iter().any(|(series, value)| {
+                    series.to_lowercase().contains("offlinepartitions") && *value == 3.0
+                });
+                Ok(has_them.then_some(()))
+            })?;
             Ok(Side { address, _broker: broker, _cluster: cluster })
         };
         Ok(Pair([
