@@ -319,6 +319,25 @@ const RULES: &[Rule] = &[
         };
         is_moving(1) && !is_moving(0) && it.after(0, "leader") == -1
     }),
+    rule("A failed directory also completes such a reassignment", |it| {
+        let (before, broker) = (it.before("partition"), &it.body()["brokerId"]);
+        let (isr, removing) = (before["isr"].list(), before["removingReplicas"].list());
+        let only_loses_removed = |field| {
+            let kept = before[field].list().iter().filter(|id| !removing.contains(id));
+            kept.eq(it.after(1, field).list())
+        };
+        let moving = ["addingReplicas", "removingReplicas"];
+        let failed = it.body()["offlineLogDirs"].list();
+        !failed.is_empty()
+            && !failed.contains(directory(before, broker))
+            && isr.contains(broker)
+            && it.at.java.is_null()
+            && moving.iter().any(|field| !before[field].list().is_empty())
+            && moving.iter().all(|field| it.after(1, field).list().is_empty())
+            && before["addingReplicas"].list().iter().all(|id| isr.contains(id))
+            && ["replicas", "isr"].into_iter().all(only_loses_removed)
+            && *it.after(1, "leader") == before["leader"]
+    }),
     rule(
         "A replica that is assigned to an offline directory leaves the ISR in the same record",
         |it| {
