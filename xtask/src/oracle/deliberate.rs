@@ -326,6 +326,10 @@ const RULES: &[Rule] = &[
             let kept = before[field].list().iter().filter(|id| !removing.contains(id));
             kept.eq(it.after(1, field).list())
         };
+        let adding = before["addingReplicas"].list();
+        // Kafka's rule: if the replica count shrinks, all that remain must be in sync.
+        let required =
+            if adding.len() < removing.len() { it.after(1, "replicas").list() } else { adding };
         let moving = ["addingReplicas", "removingReplicas"];
         let failed = it.body()["offlineLogDirs"].list();
         !failed.is_empty()
@@ -334,7 +338,7 @@ const RULES: &[Rule] = &[
             && it.at.java.is_null()
             && moving.iter().any(|field| !before[field].list().is_empty())
             && moving.iter().all(|field| it.after(1, field).list().is_empty())
-            && before["addingReplicas"].list().iter().all(|id| isr.contains(id))
+            && required.iter().all(|id| isr.contains(id))
             && ["replicas", "isr"].into_iter().all(only_loses_removed)
             && *it.after(1, "leader") == before["leader"]
     }),
