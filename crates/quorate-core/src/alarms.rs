@@ -9,7 +9,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::ids::{Epoch, Instant, NodeId, Offset, ReplicaKey};
+use crate::ids::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
 use crate::message::VoteRequest;
 use crate::replica::Replica;
 use crate::role::{Leader, Role};
@@ -94,7 +94,8 @@ kinds! {
     UnderRepair = "under-repair",
     /// A running voter does not fetch, or is behind and its fetch offset does not advance.
     StuckVoter = "stuck-voter",
-    /// A voter that never campaigns rejects candidates because its log is longer.
+    /// A voter that never campaigns rejects candidates because its log is longer, or a static
+    /// voter rejects a better candidate that is not in its list.
     ElectionBlocked = "election-blocked",
     /// A new voter does not campaign because no bootstrap server has responded.
     AwaitingBootstrap = "awaiting-bootstrap",
@@ -179,7 +180,11 @@ kinds! {
 
 /// Recent incidents, each with its expiry time and message.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub(crate) struct Incidents(BTreeMap<(AlarmKind, NodeId), (Instant, String)>);
+pub(crate) struct Incidents {
+    recent: BTreeMap<(AlarmKind, NodeId), (Instant, String)>,
+    /// The log end, and the time at which a candidate outside the static list first reached it.
+    outrun_since: Option<(OffsetAndEpoch, Instant)>,
+}
 
 impl Replica {
     /// Returns the active alarms.
@@ -187,7 +192,7 @@ impl Replica {
         let mut alarms = Vec::new();
         let mut add = |kind, node, message| alarms.push(Alarm { kind, node, message });
         let me = self.config.node;
-        for ((kind, node), (until, message)) in &self.incidents.0 {
+        for ((kind, node), (until, message)) in &self.incidents.recent {
             let is_resolved = *kind == AlarmKind::ElectionBlocked && self.has_live_leader()
                 || (*kind, *node) == (AlarmKind::RetiredVoter, me) && self.retirement.is_retired;
             if now < *until && !is_resolved {
@@ -202,6 +207,9 @@ impl Replica {
         }
         if let Some(fault) = self.integrity_fault.as_ref().filter(|_| !self.refuses_leader()) {
             add(AlarmKind::IntegrityFault, me, format!("node {me}: {fault}"));
+        }
+        if let Some(message) = self.two_histories_alarm() {
+            add(AlarmKind::TwoHistories, me, message);
         }
         if let Some(status) = self.repair_status() {
             add(AlarmKind::UnderRepair, me, format!("node {me} is {status}"));
@@ -275,7 +283,7 @@ impl Replica {
             // Longer than the time between two campaigns, so that a lasting cause keeps its alarm.
             _ => (self.config.fetch_timeout + self.config.election_timeout) * 2,
         };
-        let incidents = &mut self.incidents.0;
+        let incidents = &mut self.incidents.recent;
         incidents.retain(|key, (until, _)| now < *until && *key != (kind, node));
         if incidents.keys().filter(|key| key.0 == kind).count() < MAX_INCIDENTS_OF_A_KIND {
             incidents.insert((kind, node), (now + lifetime, message));
@@ -283,7 +291,7 @@ impl Replica {
     }
 
     /// Raises an alarm if this replica voted with an empty log, or blocks an election because it
-    /// has the longer log and never campaigns.
+    /// has the longer log and never campaigns, or because its static list lacks the candidate.
     pub(crate) fn audit_vote(&mut self, now: Instant, request: &VoteRequest, granted: bool) {
         let (me, ours) = (self.config.node, self.log.end_and_epoch());
         let (candidate, theirs) = (request.replica.id, request.log_end);
@@ -305,12 +313,32 @@ impl Replica {
             );
             self.raise(now, AlarmKind::EmptyLogVote, me, message);
         }
+        let is_outsider = self.is_unlisted(candidate) && !self.list_admits(request);
+        if is_outsider && theirs >= ours && !self.has_live_leader() {
+            self.audit_outsider(now, candidate);
+        }
         if !self.config.campaigns && theirs < ours && !self.has_live_leader() {
             let message = format!(
                 "voter {me} cannot vote for node {candidate}, whose log is shorter ({theirs} \
                  against {ours}), and does not campaign because of {}. Start the previous leader, \
                  or restart node {me} without that setting",
                 never_campaigns()
+            );
+            self.raise(now, AlarmKind::ElectionBlocked, me, message);
+        }
+    }
+
+    /// Raises an alarm once the listed voters have had time to elect one of themselves.
+    fn audit_outsider(&mut self, now: Instant, candidate: NodeId) {
+        let (me, end) = (self.config.node, self.log.end_and_epoch());
+        self.incidents.outrun_since.take_if(|(at, _)| *at != end);
+        let (_, since) = *self.incidents.outrun_since.get_or_insert((end, now));
+        if now.since(since) >= self.config.fetch_timeout + self.config.election_timeout {
+            let message = format!(
+                "voter {me} has no leader, and does not vote for node {candidate}, which is not in \
+                 its {}. Start the stopped voters, and check the network. If a voter is gone and \
+                 the lists differ only by node {candidate}, restart node {me} with the longer list",
+                term("controller.quorum.voters", "`Config::static_voters`")
             );
             self.raise(now, AlarmKind::ElectionBlocked, me, message);
         }
@@ -360,6 +388,7 @@ impl Replica {
 
     fn has_live_leader(&self) -> bool {
         matches!(&self.role, Role::Follower(role) if !role.can_grant_pre_vote())
+            || self.leading_epoch().is_some()
     }
 }
 

@@ -9,6 +9,7 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use crate::config::Recovered;
+use crate::history::{Committed, Stored};
 use crate::ids::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch};
 use crate::io::{CorrelationId, Input, Output, RequestId};
 use crate::message::{FetchRequest, Request, Via};
@@ -16,6 +17,7 @@ use crate::outbox::Context;
 use crate::read::ReadTicket;
 use crate::repair::Loss;
 use crate::replica::{Replica, StartError};
+use crate::role::{Follower, Role};
 use crate::transfer::TransferError;
 
 /// Any input to a running replica.
@@ -83,11 +85,16 @@ impl Replica {
             Command::ForgetSnapshot(id) => {
                 return if self.log.forget_snapshot(id) { Reply::Done } else { Reply::Declined };
             }
-            Command::LastBatch(batch) => self.set_last_batch(batch),
+            Command::LastBatch(batch) => match &mut self.role {
+                Role::Follower(Follower { comparison: Some(it), .. }) => it.batch = batch,
+                _ => self.set_last_batch(batch),
+            },
             Command::Restart(recovered, loss) => {
                 let (config, outbox) = (self.config.clone(), self.outbox.restarted());
-                let is_retired = self.retirement.is_retired;
-                match Replica::create(config, *recovered, loss, is_retired, outbox, now, output) {
+                let known = Committed { is_exact: false, ..self.known_committed() };
+                let committed = self.history.stored.map(|_| known);
+                let stored = Stored { is_retired: self.retirement.is_retired, committed };
+                match Replica::create(config, *recovered, loss, stored, outbox, now, output) {
                     Ok(replica) => *self = replica,
                     Err(error) => return Reply::RestartFailed(error),
                 }
@@ -151,12 +158,15 @@ impl Replica {
         self.handle_untimed(Command::ForgetSnapshot(id)) == Reply::Done
     }
 
-    /// Supplies the log's last batch. `read` returns the batch that contains an offset, and runs
-    /// only if `controller.quorum.voters` has changed. Call this before the first step.
+    /// Supplies a batch to compare with the leader's. `read` returns the batch that contains an
+    /// offset, and runs only if one is needed. Call this before the first step, and before each
+    /// Fetch response.
     #[doc(hidden)]
     pub fn load_last_batch(&mut self, read: impl FnOnce(Offset) -> Option<Bytes>) {
-        let batch = self.record_to_compare().and_then(|record| read(record.offset));
-        self.handle_untimed(Command::LastBatch(batch));
+        let is_loaded = self.comparison().map_or(self.has_last_batch(), |it| it.batch.is_some());
+        if let Some(record) = self.record_to_compare().filter(|_| !is_loaded) {
+            self.handle_untimed(Command::LastBatch(read(record.offset)));
+        }
     }
 
     /// Starts again on a directory that was reopened. Write ids start over, and responses to

@@ -30,8 +30,8 @@ pub enum Guard {
     /// `controller.quorum.voters` was edited (`voter_list.rs`). The replica protects its log from
     /// truncation. If the list only grew, an election also needs a majority of the previous voters.
     ChangedVoterList,
-    /// An edit of `controller.quorum.voters` lets the added voters write a separate log, and this
-    /// replica has not yet compared its log with the current leader's.
+    /// The leader may have another history (`history.rs`, `voter_list.rs`), and this replica has
+    /// not yet compared their logs.
     UnverifiedHistory,
     /// The log is empty and no bootstrap server has responded (`identity.rs`). A campaign could
     /// create a second quorum beside an existing one.
@@ -122,11 +122,11 @@ impl Replica {
     }
 
     /// Applies [`Permission::Vote`], with two exceptions. A voter with an empty directory grants
-    /// pre-votes to empty logs, to report that it has no records (`repair/empty.rs`). After a
-    /// static list has grown, a previous voter rejects an added voter as the first leader.
+    /// pre-votes to empty logs, to report that it has no records (`repair/empty.rs`). A static
+    /// voter rejects a candidate that its list does not have, or has only just gained.
     pub(crate) fn may_vote_for(&self, request: &VoteRequest) -> bool {
         let is_confirmation = self.confirms_empty_log(request) && self.may(Permission::Replicate);
-        (self.may(Permission::Vote) || is_confirmation) && !self.is_premature_candidate(request)
+        (self.may(Permission::Vote) || is_confirmation) && self.list_admits(request)
     }
 
     /// Whether this replica can start an election now. With a stuck write, it would have to resign

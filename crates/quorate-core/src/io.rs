@@ -443,8 +443,8 @@ impl fmt::Display for IntegrityFault {
         if diverging == log_end {
             write!(
                 f,
-                "the log of leader {leader} (epoch {epoch}) has other voters at {log_end} than \
-                 this node's log: separate quorums wrote two histories"
+                "the log of leader {leader} (epoch {epoch}) has other records below {log_end} \
+                 than this node's log: separate quorums wrote two histories"
             )?;
         } else {
             write!(

@@ -31,6 +31,8 @@ mod error_code;
 #[doc(hidden)]
 pub mod guard;
 mod hints;
+#[doc(hidden)]
+pub mod history;
 mod identity;
 pub mod ids;
 pub mod io;

@@ -138,7 +138,7 @@ impl Log {
     }
 
     /// The epoch of the record before `offset`, or 0 if it is unknown.
-    fn epoch_before(&self, offset: Offset) -> Epoch {
+    pub(crate) fn epoch_before(&self, offset: Offset) -> Epoch {
         let after = self.epochs.partition_point(|(_, first)| *first < offset);
         let before = after.checked_sub(1).and_then(|i| self.epochs.get(i));
         before.map_or(self.start.epoch, |(epoch, _)| *epoch)

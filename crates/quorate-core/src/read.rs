@@ -172,6 +172,7 @@ impl Replica {
         if let Role::Follower(role) = &self.role
             && let Some(index) = role.read_index
             && self.log.last_epoch() == self.epoch
+            && self.record_to_compare().is_none()
             && self.may(Permission::Replicate)
         {
             let known = index.min(self.log.end());

@@ -11,6 +11,7 @@ use core::time::Duration;
 use crate::alarms::Incidents;
 use crate::config::{Config, Recovered};
 use crate::discovery::Discovery;
+use crate::history::{History, Stored};
 use crate::ids::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
 use crate::io::{
     CorrelationId, ElectionState, Event, Input, IntegrityFault, Output, Snapshot, StorageTrouble,
@@ -50,6 +51,7 @@ pub struct Replica {
     /// The largest high watermark since the start, and at least the end of the latest snapshot. It
     /// never decreases, and the log is never truncated below it.
     pub(crate) committed: Offset,
+    pub(crate) history: History,
     /// Whether the latest committed voter set has this replica. A removal sets `removed_at`.
     pub(crate) was_voter: bool,
     pub(crate) removed_at: Option<Offset>,
@@ -148,6 +150,7 @@ impl Hash for Replica {
             voters,
             high_watermark,
             committed,
+            history,
             was_voter,
             removed_at,
             finishing,
@@ -175,7 +178,7 @@ impl Hash for Replica {
         // The configuration never changes, so the node id identifies it.
         (config.node, epoch, voted, role, log, voters, repair).hash(state);
         (self.awaits_bootstrap(), discovery, list_change, retirement).hash(state);
-        (high_watermark, committed, outbox, rng, integrity_fault).hash(state);
+        (high_watermark, committed, history, outbox, rng, integrity_fault).hash(state);
         (persisted, announced_leader, storage_failed, shutdown).hash(state);
         (was_voter, removed_at, finishing, chunk_bytes, download_backoff).hash(state);
     }
@@ -208,27 +211,27 @@ impl Replica {
         now: Instant,
         output: &mut Output,
     ) -> Result<Replica, StartError> {
-        Replica::start_guarded(config, recovered, loss, false, now, output)
+        Replica::start_guarded(config, recovered, loss, Stored::default(), now, output)
     }
 
-    /// Like [`Replica::start_with_loss`], with the stored result of [`Replica::is_retired`].
+    /// Like [`Replica::start_with_loss`], with the rest of the stored state.
     #[doc(hidden)]
     pub fn start_guarded(
         config: Config,
         recovered: Recovered,
         loss: Option<Loss>,
-        is_retired: bool,
+        stored: impl Into<Stored>,
         now: Instant,
         output: &mut Output,
     ) -> Result<Replica, StartError> {
-        Replica::create(config, recovered, loss, is_retired, Outbox::default(), now, output)
+        Replica::create(config, recovered, loss, stored.into(), Outbox::default(), now, output)
     }
 
     pub(crate) fn create(
         mut config: Config,
         recovered: Recovered,
         loss: Option<Loss>,
-        is_retired: bool,
+        stored: Stored,
         outbox: Outbox,
         now: Instant,
         output: &mut Output,
@@ -321,6 +324,7 @@ impl Replica {
             voters,
             high_watermark: None,
             committed,
+            history: History::new(stored.committed, recovered.log_end),
             removed_at: recovered.removed_at,
             finishing: None,
             chunk_bytes: config.fetch_snapshot_max_bytes,
@@ -344,7 +348,7 @@ impl Replica {
             may_fetch_at: None,
             config,
         };
-        replica.retirement.is_retired = is_retired;
+        replica.retirement.is_retired = stored.is_retired;
         replica.list_change = replica.find_list_change(recovered.election.as_ref(), last_change);
         let mut cx = Context::new(now, output);
         replica.resume(&mut cx, recovered.election);

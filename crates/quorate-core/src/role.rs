@@ -132,6 +132,10 @@ impl Replica {
         self.enter_epoch(epoch);
         let role = Follower::new(leader, endpoints, cx.now + self.config.fetch_timeout);
         self.enter(cx, Role::Follower(role), reason);
+        let has_elected = known.is_none() && self.voted.is_some_and(|voted| voted.id == leader);
+        if !(has_elected && self.trusts(leader)) {
+            self.begin_comparison();
+        }
     }
 
     /// Starts a pre-vote round, which tests for a majority without raising the epoch (KIP-996).
@@ -207,6 +211,7 @@ impl Replica {
             leader.volatile_voters = Some(volatile_voters);
         }
         self.enter(cx, Role::Leader(Box::new(leader)), "won the election");
+        self.end_comparison();
         self.append_start_of_epoch(cx, granting);
     }
 

@@ -33,8 +33,9 @@ use crate::retired::REJECTION;
 use crate::role::Role;
 use crate::stream::Acknowledged;
 
-/// What a Fetch response can change: epoch, leader, log end, log generation and high watermark.
-type Progress = (Epoch, Option<NodeId>, Offset, u64, Option<Offset>);
+/// What a Fetch response can change: epoch, leader, log end, log generation, high watermark, and
+/// whether a comparison is pending.
+type Progress = (Epoch, Option<NodeId>, Offset, u64, Option<Offset>, bool);
 
 /// The result of handling a response, or of the checks that all responses share.
 pub(crate) enum Handled {
@@ -207,7 +208,8 @@ impl Replica {
     }
 
     fn progress(&self) -> Progress {
-        (self.epoch, self.leader(), self.log.end(), self.log.generation(), self.high_watermark)
+        let (log, compares) = (&self.log, self.comparison().is_some());
+        (self.epoch, self.leader(), log.end(), log.generation(), self.high_watermark, compares)
     }
 
     /// Whether the log or high watermark has changed since `before`, under the same leader.
@@ -325,7 +327,11 @@ impl Replica {
         } else {
             self.known_endpoints(leader)
         };
+        let is_trusted = self.trusts(leader);
         self.maybe_follow(cx, epoch, Some(leader), endpoints, reason);
+        if is_trusted {
+            self.end_comparison();
+        }
         Ok(())
     }
 

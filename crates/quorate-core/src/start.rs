@@ -62,6 +62,7 @@ impl Replica {
         };
         if let Role::Follower(role) = &mut self.role {
             role.is_resumed = true;
+            self.begin_comparison();
         }
         let event =
             crate::io::Event::Role { role: self.role.name(), epoch, reason: reasons::STARTED };

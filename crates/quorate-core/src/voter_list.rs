@@ -38,8 +38,6 @@ pub(crate) struct ListChange {
     is_growth: bool,
     /// The log end when this replica started.
     end: OffsetAndEpoch,
-    /// The epoch when this replica started. Records up to it may be from the previous voters.
-    epoch: Epoch,
     /// The batch before `end`. Its timestamps distinguish logs with equal offsets and epochs.
     last_batch: Option<Bytes>,
     /// Records below this offset are protected from truncation: the previous voters may have
@@ -64,7 +62,6 @@ impl Replica {
         last_change: Option<(Offset, ControlRecord)>,
     ) -> Option<Box<ListChange>> {
         let (me, end) = (self.config.node, self.log.end_and_epoch());
-        let epoch = stored.map_or(end.epoch, |state| state.epoch);
         let stored = stored.map_or(Vec::new(), |state| state.voters.clone());
         let (mut previous, led_from) = match last_change {
             // This replica may have won under the new list but committed nothing, so the record
@@ -97,14 +94,17 @@ impl Replica {
         // still decide elections, because another of them has any committed part.
         let is_growth = common == previous.len();
         let has_witness = is_growth && !can_fork;
+        let kept = match self.known_committed() {
+            known if known.is_exact && !can_fork => known.offset,
+            _ => led_from.filter(|_| has_witness).unwrap_or(end.offset),
+        };
         Some(Box::new(ListChange {
             previous,
             can_fork,
             is_growth,
             end,
-            epoch,
             last_batch: None,
-            kept: led_from.filter(|_| has_witness).unwrap_or(end.offset),
+            kept,
             verified: None,
             confirmed_at: None,
             failed_rounds: 0,
@@ -123,6 +123,10 @@ impl Replica {
         }
     }
 
+    pub(crate) fn has_last_batch(&self) -> bool {
+        self.list_change.as_ref().is_some_and(|change| change.last_batch.is_some())
+    }
+
     /// After voters were added, requires votes from a majority of the previous voters too. That
     /// ensures that the winner has every record that they committed.
     pub(crate) fn has_previous_majority(&self, tally: &Tally) -> bool {
@@ -132,14 +136,25 @@ impl Replica {
         })
     }
 
+    /// Whether the static list, if it applies, permits a vote for this candidate (KIP-595). Only a
+    /// dynamic quorum names a voter's directory, and this log may lack the upgrade to it.
+    ///
+    /// Differs from Kafka, whose static voters can help a second majority under a longer list.
+    pub(crate) fn list_admits(&self, request: &VoteRequest) -> bool {
+        let candidate = request.replica.id;
+        request.voter.is_some_and(|voter| voter.directory.is_some())
+            || !self.is_unlisted(candidate) && !self.is_premature_candidate(candidate)
+    }
+
+    pub(crate) fn is_unlisted(&self, node: NodeId) -> bool {
+        self.voters_offset().is_none() && self.is_voter() && self.voters().find(node).is_none()
+    }
+
     /// Whether to reject an added voter, which is unaware of the edit and would skip
     /// `has_previous_majority`. That is futile if the added voters are a majority by themselves.
-    pub(crate) fn is_premature_candidate(&self, request: &VoteRequest) -> bool {
+    fn is_premature_candidate(&self, candidate: NodeId) -> bool {
         self.list_change.as_ref().is_some_and(|change| {
-            change.is_growth
-                && !change.can_fork
-                && !change.previous.contains(&request.replica.id)
-                && request.log_end.epoch <= self.log.last_epoch().max(change.epoch)
+            change.is_growth && !change.can_fork && !change.previous.contains(&candidate)
         })
     }
 
@@ -156,7 +171,7 @@ impl Replica {
 
     /// The last local record, while it must be fetched again to compare it with the leader's copy.
     #[inline]
-    pub(crate) fn record_to_compare(&self) -> Option<OffsetAndEpoch> {
+    pub(crate) fn last_record_before_edit(&self) -> Option<OffsetAndEpoch> {
         let change = self.list_change.as_ref()?;
         let last = OffsetAndEpoch::new(Offset(change.end.offset.0 - 1), change.end.epoch);
         (change.can_fork && change.verified != Some(self.epoch)).then_some(last)
@@ -207,7 +222,12 @@ impl Replica {
         keeps
     }
 
-    fn refuse_leader(&mut self, cx: &mut Context<'_>, reason: &'static str, at: OffsetAndEpoch) {
+    pub(crate) fn refuse_leader(
+        &mut self,
+        cx: &mut Context<'_>,
+        reason: &'static str,
+        at: OffsetAndEpoch,
+    ) {
         if let (Some(leader), Some(change)) = (self.leader(), &mut self.list_change) {
             change.refusal = Some((leader, reason));
         }
@@ -288,7 +308,7 @@ impl Replica {
             )),
             None if change.is_growth && is_blocked => Some(format!(
                 "{changed}, and the first leader under the new list needs a majority of the \
-                 previous voters. Start them"
+                 previous voters, and must be one of them. Start all previous voters"
             )),
             None => None,
         }

@@ -23,6 +23,7 @@ mod fixture;
 mod forwarding_tests;
 mod handover;
 mod healing;
+mod history;
 mod lag;
 mod logging;
 mod observers;
@@ -43,6 +44,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::command::Command;
 use quorate_core::config::{Config, Recovered};
+use quorate_core::history::Stored;
 use quorate_core::io::{
     CorrelationId, Event, Input, Message, Output, RequestId, StorageTrouble, Timeout, Write,
     WriteId,
@@ -61,6 +63,7 @@ use self::alarms::Alarms;
 use self::extension::Calls;
 use self::handover::Handover;
 use self::healing::HealthState;
+use self::history::HistoryState;
 #[doc(hidden)]
 pub use self::lag::ApplyActivity;
 use self::lag::Lag;
@@ -163,6 +166,7 @@ pub struct Driver<R: Replies> {
     alarms: Alarms,
     snapshots: SnapshotState<R>,
     health: HealthState,
+    history: HistoryState,
     service: ServiceState,
     calls: Calls,
     reads: Reads,
@@ -214,9 +218,8 @@ impl<R: Replies> Driver<R> {
         let lag = Lag::new(&core, limits.apply_lag);
         let spares = voter_policy.map(|policy| Spares::new(policy, &core));
         let mut output = Output::default();
-        let mut replica =
-            Replica::start_guarded(core, recovered, loss, is_retired, now, &mut output)?;
-        healing::load_last_batch(&mut replica, &reader);
+        let stored = Stored { is_retired, committed: Some(reader.committed_at_open()) };
+        let replica = Replica::start_guarded(core, recovered, loss, stored, now, &mut output)?;
         let mut driver = Driver {
             replica,
             output,
@@ -225,6 +228,7 @@ impl<R: Replies> Driver<R> {
             records_steps,
             wall_ms,
             log,
+            history: HistoryState::new(reader.clone()),
             is_boundary_on_disk: healing::boundary_check(reader),
             committed: latest.map_or(Offset::ZERO, |latest| latest.offset),
             durable: WriteId::default(),
@@ -250,6 +254,7 @@ impl<R: Replies> Driver<R> {
             stopping: None,
             logged_voters: None,
         };
+        driver.load_last_batch();
         driver.finish_step(now, None, 0, 0);
         let mut queue = ApplyQueue::new(limits, latest);
         // A state machine that resumes does not load the snapshot, whose size delays the next one.
@@ -286,7 +291,8 @@ impl<R: Replies> Driver<R> {
         let spares = self.spares.as_deref().and_then(Spares::deadline);
         let core = self.output.deadline.map(|(at, _)| at);
         let stop = self.stopping.as_ref().map(|(at, _)| *at);
-        let others = [spares, core, stop, self.health.deadline(), self.observer_deadline(now)];
+        let (health, store) = (self.health.deadline(), self.store_deadline());
+        let others = [spares, core, stop, health, store, self.observer_deadline(now)];
         let clients = [self.reads.deadline(), self.transfers.deadline(), self.handover.deadline()];
         others.into_iter().chain(clients).flatten().fold(self.snapshots.deadline(), Instant::min)
     }
@@ -351,6 +357,9 @@ impl<R: Replies> Driver<R> {
             Ok(response) if self.replica.awaits(id) => self.check_divergence(now, from, response),
             other => other,
         };
+        if matches!(response, Ok(Response::Fetch(_))) {
+            self.load_last_batch();
+        }
         let was_retired = self.replica.is_retired(now);
         self.step(now, Input::Response { id, response });
         self.actions.retires |= !was_retired && self.replica.is_retired(now);
@@ -427,6 +436,7 @@ impl<R: Replies> Driver<R> {
         self.alarms.check(now, &self.replica, &mut self.snapshots);
         self.recorder.observe(now, &self.replica, self.committed);
         self.run_snapshot_timers(now);
+        self.store_committed(now);
     }
 
     /// Whether [`Driver::feed`] has anything to pass on.
@@ -464,6 +474,7 @@ impl<R: Replies> Driver<R> {
         self.snapshots.requests.stop(&mut self.actions);
         self.stop_reads();
         self.stop_transfers();
+        self.store_final_committed();
     }
 
     fn step(&mut self, now: Instant, input: Input) {
@@ -554,11 +565,12 @@ impl<R: Replies> Driver<R> {
             && let FetchOutcome::Diverging(diverging) = fetch.outcome
         {
             let target = self.replica.truncation_target(diverging);
-            // The core handles targets outside the log. A target below the tail is rare and costs
-            // a read of a few kilobytes, so it is checked here.
+            // The core handles targets outside the log or among committed records. A target below
+            // the tail is rare and costs a read of a few kilobytes, so it is checked here.
             let in_tail = self.log.tail().is_boundary(target);
             let is_boundary = target >= self.replica.log_end()
                 || target.0 <= 0
+                || target < self.replica.known_committed().offset
                 || in_tail
                     .or_else(|| self.check_boundary_on_disk(now, target))
                     .ok_or(Unreachable::Malformed)?;

@@ -50,6 +50,9 @@ impl DiskThreads {
             submitter.retire();
         }
         submitter.submit(std::mem::take(&mut actions.writes));
+        if let Some(committed) = actions.committed.take() {
+            submitter.store_committed(committed);
+        }
     }
 
     /// Passes on snapshot jobs and reads. The driver detects a dead thread by its closed channel.

@@ -6,9 +6,11 @@ use std::collections::VecDeque;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use quorate_core::history::Committed;
 use quorate_core::io::{ElectionState, WriteId};
 use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch};
 
+use crate::committed::CommittedFile;
 use crate::error::StorageError;
 use crate::fs::FileSystem;
 use crate::last_run::{self, LastRun};
@@ -285,6 +287,18 @@ impl<F: FileSystem> Committer<F> {
     /// See [`run`](Committer::run).
     pub fn close(&mut self) -> Result<(), StorageError> {
         self.unless_failed(|this| this.log.close().and_then(|()| this.synced.sync()))
+    }
+
+    /// Stores the replica's last committed offset. [`close`](Committer::close) must follow.
+    pub(crate) fn record_stop(
+        &mut self,
+        mut file: CommittedFile<F>,
+        committed: Committed,
+    ) -> Result<(), StorageError> {
+        self.unless_failed(|this| {
+            let is_stored = file.write(committed)?;
+            this.synced.update(|synced| synced.has_stopped = is_stored)
+        })
     }
 
     fn unless_failed<T>(

@@ -26,7 +26,8 @@
 //!
 //! The file `quorate-synced` records what is durable, so that recovery can tell a torn write from
 //! lost data (see [`repair`]). It is overwritten without a sync after an `Append` or `MoveStart`,
-//! and with a sync after an `ElectionState` and before a `Truncate` or `Install`.
+//! and with a sync after an `ElectionState` and before a `Truncate` or `Install`. Another thread
+//! writes `quorate-committed`, which needs no order with these writes.
 //!
 //! # Snapshots
 //!
@@ -66,6 +67,7 @@
 pub mod backup;
 pub mod checkpoint;
 mod commit;
+mod committed;
 mod epoch_checkpoint;
 mod error;
 #[doc(hidden)]
@@ -109,12 +111,16 @@ mod thread;
 pub mod verify;
 
 pub use commit::{Committer, EncodedBatch, StoreWrite};
+#[doc(hidden)]
+pub use committed::CommittedFile;
 pub use error::StorageError;
 pub use fs::{File, FileSystem, OpenHow};
 #[doc(hidden)]
 pub use last_run::last_identity;
 pub use log::RollLimits;
 pub use log_files::{BatchFile, FoundBatch, LogFiles, Unsound, read_log};
+#[doc(hidden)]
+pub use quorate_core::history::Committed;
 pub use reader::LogReader;
 pub use real_fs::{RealFile, RealFs, RealLock};
 pub use recovery::Note;

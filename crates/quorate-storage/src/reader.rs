@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_core::history::Committed;
 use quorate_core::{Epoch, Offset};
 use quorate_wire::batch::BatchHeader;
 
@@ -26,11 +27,29 @@ pub struct LogReader<F: FileSystem> {
     fs: F,
     shared: Arc<Shared<F>>,
     dir: PathBuf,
+    pub(crate) committed: Committed,
 }
 
 impl<F: FileSystem> LogReader<F> {
     pub(crate) fn new(log: &Log<F>) -> LogReader<F> {
-        LogReader { fs: log.fs().clone(), shared: log.shared().clone(), dir: log.dir().to_owned() }
+        LogReader {
+            fs: log.fs().clone(),
+            shared: log.shared().clone(),
+            dir: log.dir().to_owned(),
+            committed: Committed::default(),
+        }
+    }
+
+    /// The committed offset that the directory had when it was opened.
+    #[doc(hidden)]
+    pub fn committed_at_open(&self) -> Committed {
+        self.committed
+    }
+
+    /// The batch that contains this offset, if it is in the log and readable.
+    #[doc(hidden)]
+    pub fn batch_at(&self, offset: Offset) -> Option<Bytes> {
+        self.read(offset, Offset(i64::MAX), 0).ok()?.pop()
     }
 
     /// Reads whole batches below `to`, starting with the one that contains `from`. Returns the
@@ -122,6 +141,10 @@ impl<F: FileSystem> LogReader<F> {
             }
             Err(error) => Err(StorageError::io("open", path)(error)),
         }
+    }
+
+    pub(crate) fn start(&self) -> Offset {
+        self.shared.read().list.first().map_or(Offset::ZERO, |segment| segment.base)
     }
 
     pub(crate) fn end(&self) -> Offset {

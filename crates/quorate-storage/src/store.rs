@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_core::history::Committed;
 use quorate_core::io::ElectionState;
 use quorate_core::wording::term;
 use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch};
@@ -9,6 +10,7 @@ use quorate_wire::control::ControlRecord;
 
 use crate::checkpoint::{BOOTSTRAP_FILE, Checkpoint};
 use crate::commit::Committer;
+use crate::committed::CommittedFile;
 use crate::error::{BEFORE_ADVICE, LEAVE, StorageError};
 use crate::fs::FileSystem;
 use crate::log::RollLimits;
@@ -76,6 +78,7 @@ pub struct Store<F: FileSystem> {
     /// The election state, if any, was not written by Quorate.
     is_new: bool,
     is_retired: bool,
+    committed: Committed,
     lock: F::Lock,
 }
 
@@ -119,6 +122,10 @@ impl<F: FileSystem> Store<F> {
         }
         let last_leader_change = recovered.last_leader_change;
         let is_new = !evidence.has_own_election();
+        let snapshot_end = recovered.snapshots.last().map_or(Offset::ZERO, |it| it.id.offset);
+        let reader = LogReader::new(recovered.committer.log());
+        let mut committed = CommittedFile::new(fs.clone(), &log_dir, reader).read(snapshot_end)?;
+        committed.is_exact &= evidence.has_stopped();
         Ok(Opened {
             meta,
             election: recovered.election,
@@ -138,6 +145,7 @@ impl<F: FileSystem> Store<F> {
                 last_leader_change,
                 is_new,
                 is_retired,
+                committed,
                 lock,
             },
         })
@@ -181,6 +189,7 @@ impl<F: FileSystem> Store<F> {
     ///
     /// An I/O error.
     pub fn accept_loss(mut self) -> Result<(), StorageError> {
+        self.committed_file().remove()?;
         self.committer.leave_uncertain_epoch()?;
         self.committer.finish_repair()?;
         self.close()
@@ -193,7 +202,16 @@ impl<F: FileSystem> Store<F> {
 
     /// Returns a log reader that can run concurrently with the commit thread.
     pub fn reader(&self) -> LogReader<F> {
-        LogReader::new(self.committer.log())
+        let mut reader = LogReader::new(self.committer.log());
+        reader.committed = self.committed;
+        reader
+    }
+
+    /// Returns the writer of the committed offset, which can run concurrently with the commit
+    /// thread. Use one at a time.
+    #[doc(hidden)]
+    pub fn committed_file(&self) -> CommittedFile<F> {
+        CommittedFile::new(self.fs.clone(), &self.dir.join(LOG_DIR), self.reader())
     }
 
     /// Returns access to the snapshots, which can be used concurrently with the commit thread.
@@ -204,6 +222,19 @@ impl<F: FileSystem> Store<F> {
     /// The metadata log directory.
     pub fn dir(&self) -> &Path {
         &self.dir
+    }
+
+    /// Stores the last committed offset of a replica that has stopped, and closes the store.
+    ///
+    /// # Errors
+    ///
+    /// See [`close`](Store::close).
+    #[doc(hidden)]
+    pub fn close_at(mut self, committed: Committed) -> Result<(), StorageError> {
+        if committed.offset > Offset::ZERO {
+            self.committer.record_stop(self.committed_file(), committed)?;
+        }
+        self.close()
     }
 
     /// Completes the index files and removes the lock file, as Kafka does at shutdown, and releases

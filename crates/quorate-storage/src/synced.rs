@@ -81,6 +81,9 @@ pub(crate) struct Synced {
     pub(crate) is_under_repair: bool,
     /// The repair of an intact log, which has no marker. Release 0.1.1 reads it as any repair.
     pub(crate) are_votes_unknown: bool,
+    /// The node stopped after its last write of `quorate-committed`. Every start clears this, also
+    /// that of an earlier release.
+    pub(crate) has_stopped: bool,
 }
 
 /// The result of reading the file.
@@ -216,7 +219,7 @@ fn encode(owner: u32, sequence: u64, synced: &Synced) -> [u8; RECORD_BYTES] {
     out.put_i64(synced.log.weighted_sum);
     out.put_u64(synced.election_sequence);
     out.put_u8(if synced.is_under_repair { 1 } else { 2 * u8::from(synced.are_votes_unknown) });
-    out.put_u8(u8::from(synced.election.is_some()));
+    out.put_u8(u8::from(synced.election.is_some()) << u8::from(synced.has_stopped));
     if let Some(election) = &synced.election {
         out.put_i16(election.kraft_version.0);
         out.put_i32(election.epoch.0);
@@ -246,7 +249,9 @@ fn decode(mut record: &[u8]) -> Option<(u32, u64, Synced)> {
     let (election_sequence, repair) = (record.get_u64(), record.get_u8());
     let (is_under_repair, are_votes_unknown) = (!matches!(repair, 0 | 2), repair == 2);
     let node = |id: i32| (id >= 0).then_some(NodeId(id));
-    let election = (record.get_u8() != 0).then(|| ElectionState {
+    let presence = record.get_u8();
+    let has_stopped = presence == 2;
+    let election = (presence != 0).then(|| ElectionState {
         kraft_version: KRaftVersion(record.get_i16()),
         epoch: Epoch(record.get_i32()),
         leader: node(record.get_i32()),
@@ -255,6 +260,13 @@ fn decode(mut record: &[u8]) -> Option<(u32, u64, Synced)> {
         }),
         voters: Vec::new(),
     });
-    let synced = Synced { log, election, election_sequence, is_under_repair, are_votes_unknown };
+    let synced = Synced {
+        log,
+        election,
+        election_sequence,
+        is_under_repair,
+        are_votes_unknown,
+        has_stopped,
+    };
     Some((owner, sequence, synced))
 }

@@ -2,13 +2,17 @@
 //!
 //! Appends that pile up during one sync share the next. Whoever submits never waits.
 
+mod committed;
+
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use quorate_core::history::Committed;
 use quorate_core::io::WriteId;
 
+use self::committed::{LatestCommitted, Stopper};
 use crate::commit::{Committer, StoreWrite};
 use crate::error::StorageError;
 use crate::fs::FileSystem;
@@ -111,6 +115,12 @@ impl Submitter {
         self.lane.changed.notify_one();
     }
 
+    /// Has the committed offset stored, without delaying any write. Returns at once.
+    #[doc(hidden)]
+    pub fn store_committed(&self, committed: Committed) {
+        self.lane.committed.set(committed);
+    }
+
     /// The approximate number of submitted bytes that are not durable yet.
     pub fn queued_bytes(&self) -> usize {
         self.lane.lock().bytes
@@ -143,6 +153,7 @@ impl Drop for Submitter {
 struct Lane {
     queue: Mutex<Queue>,
     changed: Condvar,
+    committed: LatestCommitted,
 }
 
 #[derive(Debug, Default)]
@@ -152,6 +163,8 @@ struct Queue {
     /// The number of queued writes that precede the end of the repair.
     finish_repair_after: Option<usize>,
     retires: bool,
+    /// A failed write of the committed offset.
+    error: Option<StorageError>,
     stopping: bool,
     failed: bool,
 }
@@ -160,6 +173,7 @@ impl Queue {
     /// Takes the queued writes, but none behind the end of a repair.
     fn take(&mut self) -> Vec<(WriteId, StoreWrite)> {
         match &mut self.finish_repair_after {
+            _ if self.error.is_some() => Vec::new(),
             Some(count) => self.writes.drain(..std::mem::take(count)).collect(),
             None => std::mem::take(&mut self.writes),
         }
@@ -180,6 +194,9 @@ impl Lane {
     fn next(&self, deadline: Instant) -> Next {
         let mut queue = self.lock();
         loop {
+            if let Some(error) = queue.error.take() {
+                return Next::Fail(error);
+            }
             if std::mem::take(&mut queue.retires) {
                 return Next::Retire;
             }
@@ -221,6 +238,7 @@ enum Next {
     Writes(Vec<(WriteId, StoreWrite)>),
     FinishRepair,
     Retire,
+    Fail(StorageError),
     Timeout,
     Stop,
 }
@@ -231,16 +249,27 @@ fn commit<F: FileSystem>(
     on_event: impl Fn(StoreEvent),
     on_synced: impl Fn(Duration),
 ) -> Result<(), StorageError> {
-    let result = commit_until_stopped(store.committer(), lane, &on_event, on_synced);
-    match result {
-        Ok(()) => store.close(),
-        Err(error) => {
-            lane.fail();
-            tracing::error!(%error, "the store is closed after a storage failure");
-            on_event(StoreEvent::Failed(error.clone()));
-            Err(error)
-        }
-    }
+    let file = store.committed_file();
+    let store_committed = || {
+        let error = lane.committed.store_until_stopped(file).err();
+        lane.lock().error = error;
+        lane.changed.notify_one();
+    };
+    thread::scope(|scope| {
+        let _stopper = Stopper(&lane.committed);
+        thread::Builder::new()
+            .name("quorate-offset".to_owned())
+            .spawn_scoped(scope, store_committed)
+            .map_err(StorageError::io("start a thread for", store.dir()))
+            .and_then(|_| commit_until_stopped(store.committer(), lane, &on_event, on_synced))
+            .inspect_err(|error| {
+                lane.fail();
+                tracing::error!(%error, "the store is closed after a storage failure");
+                on_event(StoreEvent::Failed(error.clone()));
+            })
+    })?;
+    lane.lock().error.take().map_or(Ok(()), Err)?;
+    store.close_at(lane.committed.get())
 }
 
 fn commit_until_stopped<F: FileSystem>(
@@ -271,6 +300,8 @@ fn commit_until_stopped<F: FileSystem>(
                 maintenance = Instant::now() + MAINTENANCE_INTERVAL;
                 continue;
             }
+            // A deleted directory has a better message.
+            Next::Fail(error) => return committer.check_files().and(Err(error)),
             Next::Stop => return committer.check_files(),
         };
         while !writes.is_empty() || !queue.is_empty() {

@@ -71,6 +71,12 @@ pub(super) fn two_histories(survey: &Survey) -> Option<Finding> {
     let step = "Find out which side the brokers have used; it may be the one without a leader. \
                 Stop the other, and keep its directories: they may hold records that exist \
                 nowhere else";
+    // A node that refuses its leader knows the steps for its side.
+    let mut alarms = survey.views().flat_map(|(_, view)| super::reported(view));
+    let step = match alarms.find(|alarm| alarm.kind == FindingKind::TwoHistories) {
+        Some(alarm) => &format!("{step}. {}", alarm.next_step()),
+        None => step,
+    };
     Some(Finding::new(FindingKind::TwoHistories, node, &cause, step))
 }
 

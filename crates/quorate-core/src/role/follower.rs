@@ -1,6 +1,7 @@
 //! Follower: fetches from its epoch's leader. `hints.rs` defines hint, handover and early round.
 
 use super::{Download, EarlyRound};
+use crate::history::Comparison;
 use crate::ids::{Endpoint, Endpoints, Instant, NodeId, Offset};
 use crate::io::SnapshotWrite;
 
@@ -33,6 +34,7 @@ pub(crate) struct Follower {
     pub(crate) turn_at: Option<Instant>,
     /// The last Fetch returned at once without progress. A second such Fetch causes a backoff.
     pub(crate) was_idle: bool,
+    pub(crate) comparison: Option<Comparison>,
     /// The snapshot that is fetched instead of records.
     pub(crate) download: Option<Download>,
     /// The leader has committed records that are not in this log yet.
@@ -63,6 +65,7 @@ impl Follower {
             has_timed_out: false,
             turn_at: None,
             was_idle: false,
+            comparison: None,
             download: None,
             is_behind: true,
             read_index: None,

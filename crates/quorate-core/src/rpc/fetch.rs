@@ -338,6 +338,7 @@ impl Replica {
 
     pub(crate) fn set_high_watermark(&mut self, cx: &mut Context<'_>, high_watermark: Offset) {
         self.high_watermark = Some(high_watermark);
+        self.history.on_high_watermark(high_watermark);
         if high_watermark > self.committed {
             let before = core::mem::replace(&mut self.committed, high_watermark);
             cx.output.events.push(Event::HighWatermark(high_watermark));

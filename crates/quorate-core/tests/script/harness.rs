@@ -108,6 +108,10 @@ impl Harness {
                     self.line(format!("alarm  {}: {}", alarm.kind.code(), alarm.message));
                 }
             }
+            "committed" => {
+                let known = self.replica()?.known_committed();
+                self.line(format!("committed {} exact={}", known.offset, known.is_exact));
+            }
             "deadline" => self.print_deadline(),
             "describe" => {
                 let description = self.replica()?.describe(self.now);
@@ -209,16 +213,9 @@ impl Harness {
         self.node = description.config.node.0;
         self.last_election = description.recovered.election.clone();
         let mut output = Output::default();
-        let Description { config, recovered, loss, is_retired, .. } = description;
-        match Replica::start_guarded(config, recovered, loss, is_retired, now, &mut output) {
-            Ok(mut replica) => {
-                // The content of `batches=` in a Fetch response, if the last batch has one record.
-                let epoch = replica.describe(now).log_end.epoch;
-                replica.load_last_batch(|at| {
-                    Some(format!("batch {at}..{}@{epoch}", at.plus(1)).into())
-                });
-                self.replica = Some(replica);
-            }
+        let Description { config, recovered, loss, stored, .. } = description;
+        match Replica::start_guarded(config, recovered, loss, stored, now, &mut output) {
+            Ok(replica) => self.replica = Some(replica),
             Err(refused) => {
                 self.line(format!("refused to start: {refused}"));
                 return Ok(());
@@ -242,6 +239,9 @@ impl Harness {
         let now = self.now;
         let replica = self.replica.as_mut().ok_or("there is no replica")?;
         let mut output = Output::default();
+        // The content of `batches=` in a Fetch response, for one record of the log's last epoch.
+        let epoch = replica.describe(now).log_end.epoch;
+        replica.load_last_batch(|at| Some(format!("batch {at}..{}@{epoch}", at.plus(1)).into()));
         replica.handle(now, command, &mut output);
         self.take(output)?;
         self.print_results()

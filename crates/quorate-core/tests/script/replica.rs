@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_core::config::{Config, Recovered};
+use quorate_core::history::{Committed, Stored};
 use quorate_core::io::{ElectionState, Snapshot};
 use quorate_core::message::{ControlRecord, KRaftVersion};
 use quorate_core::reassignment::Target;
@@ -90,7 +91,7 @@ pub(crate) struct Description {
     pub(crate) config: Config,
     pub(crate) recovered: Recovered,
     pub(crate) loss: Option<Loss>,
-    pub(crate) is_retired: bool,
+    pub(crate) stored: Stored,
     /// Each write is durable before anything else happens.
     pub(crate) is_disk_instant: bool,
     /// Nothing ticks but where the script says so.
@@ -234,6 +235,8 @@ pub(crate) fn description(words: &mut Words) -> Result<Description, String> {
             return Err(format!("lost={other}: records, election-state, votes or unknown"));
         }
     };
-    let is_retired = words.flag("retired");
-    Ok(Description { config, recovered, loss, is_retired, is_disk_instant, is_by_hand })
+    let is_exact = words.flag("clean-stop");
+    let committed = words.value("committed")?.map(|at| Committed { offset: Offset(at), is_exact });
+    let stored = Stored { is_retired: words.flag("retired"), committed };
+    Ok(Description { config, recovered, loss, stored, is_disk_instant, is_by_hand })
 }

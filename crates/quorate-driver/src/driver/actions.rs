@@ -10,7 +10,7 @@ use quorate_core::{Endpoint, Instant, Offset};
 use quorate_rpc::create_snapshot::SnapshotAnswer;
 use quorate_rpc::extension::{ExtensionRequest, ExtensionResponse};
 use quorate_rpc::stream::Mark;
-use quorate_storage::StoreWrite;
+use quorate_storage::{Committed, StoreWrite};
 
 use super::{LeaderCall, NotTaken, ReadError};
 use crate::Outcome;
@@ -60,6 +60,9 @@ pub struct Actions<R: Replies> {
     /// Whether to store the replica's retirement. Reset it when that is under way.
     #[doc(hidden)]
     pub retires: bool,
+    /// The committed offset to store. Take it when that is under way.
+    #[doc(hidden)]
+    pub committed: Option<Committed>,
     /// A scrub step for the [`ColdReader`](crate::cold::ColdReader).
     pub scrub: Option<ScrubJob>,
     /// Jobs for the [`SnapshotWorker`](crate::snapshot_worker::SnapshotWorker).
@@ -100,6 +103,7 @@ impl<R: Replies> Default for Actions<R> {
             writes: Vec::new(),
             finishes_repair: false,
             retires: false,
+            committed: None,
             scrub: None,
             snapshot_jobs: Vec::new(),
             reads: Vec::new(),

@@ -9,10 +9,11 @@ use std::time::Duration;
 use quorate_core::config::Recovered;
 use quorate_core::io::{Input, WriteId};
 use quorate_core::repair::Loss;
-use quorate_core::{Instant, Offset, Replica, StartError};
+use quorate_core::{Instant, Offset, StartError};
 use quorate_storage::fs::FileSystem;
 use quorate_storage::{LogReader, ScrubStep, StorageError, checkpoint};
 
+use super::history::HistoryState;
 use super::observers::Observers;
 use super::{Driver, Replies, TARGET};
 use crate::apply::{Notice, Requester};
@@ -178,8 +179,9 @@ impl<R: Replies> Driver<R> {
         let committed = recovered.snapshots.last().map_or(Offset::ZERO, |latest| latest.id.offset);
         let log = Log::new(recovered.log_end, self.limits.tail_bytes);
         self.replica.restart(recovered, loss, now, &mut self.output)?;
-        load_last_batch(&mut self.replica, &reader);
         (self.log, self.committed, self.durable) = (log, committed, WriteId::default());
+        self.history = HistoryState::new(reader.clone());
+        self.load_last_batch();
         self.is_boundary_on_disk = boundary_check(reader);
         (self.reads_in_flight, self.observers) = (0, Observers::new(self.limits));
         self.notices.push(Notice::Reopened { committed });
@@ -292,10 +294,6 @@ impl<R: Replies> Driver<R> {
     fn is_sole_voter(&self) -> bool {
         !self.replica.is_under_repair() && self.replica.voters().ids().eq([self.replica.id()])
     }
-}
-
-pub(super) fn load_last_batch<F: FileSystem>(replica: &mut Replica, reader: &LogReader<F>) {
-    replica.load_last_batch(|offset| reader.read(offset, offset.plus(1), 1).ok()?.pop());
 }
 
 pub(super) fn boundary_check<F: FileSystem>(

@@ -85,6 +85,11 @@ impl Evidence {
         matches!(self.election, StoredElection::Sealed(..))
     }
 
+    /// Whether the last process on this directory stored its committed offset as it stopped.
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.last_run.is_some() && self.synced().is_some_and(|synced| synced.has_stopped)
+    }
+
     pub(super) fn synced(&self) -> Option<&Synced> {
         match &self.stored {
             Stored::Valid(synced) => Some(synced),

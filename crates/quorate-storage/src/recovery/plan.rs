@@ -135,6 +135,7 @@ impl<F: FileSystem> RecoveryPlan<F> {
             election_sequence: evidence.election_sequence(),
             is_under_repair: self.log_repair().is_some(),
             are_votes_unknown: self.repair.is_some() && self.log_repair().is_none(),
+            has_stopped: false,
         }
     }
 

@@ -1,5 +1,6 @@
 //! What all tests of the store share: a formatted disk in memory, and batches to put on it.
 
+mod committed;
 mod crash;
 mod damage;
 mod durability;

@@ -44,7 +44,10 @@ impl Replica {
             return self.send_fetch_snapshot(cx, to);
         }
         let from = self.record_to_compare().unwrap_or_else(|| self.log.end_and_epoch());
-        let request = self.fetch_request(from);
+        let mut request = self.fetch_request(from);
+        if self.comparison().is_some() {
+            request.max_bytes = 1;
+        }
         // Only one Fetch is in flight, so a silent server must leave time to retry the leader.
         let timeout = match &self.role {
             Role::Follower(role) if role.leader != to.id => {
@@ -133,6 +136,7 @@ impl Replica {
         if response.error == ErrorCode::UNKNOWN_SERVER_ERROR && response.current.leader.is_none() {
             self.raise_leader_has_own_id(cx.now);
         }
+        let was_comparing = self.comparison().is_some();
         match self.check_response(cx, from, response.error, &response.current) {
             Handled::Continue => {}
             handled => return handled,
@@ -143,6 +147,12 @@ impl Replica {
         // Accept records only from the leader of the current epoch.
         if response.error != ErrorCode::NONE || response.current.leader != Some(role.leader) {
             return Handled::BackOff;
+        }
+        if was_comparing {
+            return self.compare_committed(cx, &response.outcome);
+        } else if role.comparison.is_some() {
+            // This response has revealed the leader, whose records must wait for the comparison.
+            return Handled::Done;
         }
         if self.list_change.is_some() {
             if self.record_to_compare().is_some() {
@@ -197,9 +207,8 @@ impl Replica {
         // Our records from `diverging.offset` on are not in the leader's log, even those below
         // `target`. If any of them is committed, the leader lacks committed data.
         let diverges_at = target.min(diverging.offset);
-        if diverges_at < self.committed || target < self.log.start() {
-            self.enter_integrity_fault(cx, diverging);
-            return Handled::BackOff;
+        if diverges_at < self.known_committed().offset || target < self.log.start() {
+            return self.on_contradiction(cx, diverging);
         }
         if self.refuse_truncation(cx, target, diverging) {
             return Handled::BackOff;
@@ -244,7 +253,7 @@ impl Replica {
             leader: role.leader,
             epoch: self.epoch,
             diverging,
-            high_watermark: self.committed,
+            high_watermark: self.known_committed().offset,
             log_end: self.log.end_and_epoch(),
         };
         self.integrity_fault = Some(fault.clone());
@@ -282,8 +291,7 @@ impl Replica {
                 break;
             }
             if self.is_from_another_history(&batch) {
-                self.enter_integrity_fault(cx, self.log.end_and_epoch());
-                return Handled::BackOff;
+                return self.on_contradiction(cx, self.log.end_and_epoch());
             }
             let write = self.outbox.write(
                 cx,

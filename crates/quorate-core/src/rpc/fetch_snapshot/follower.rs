@@ -30,6 +30,9 @@ impl Replica {
             && id.offset <= Offset::MAX_START
             && id.epoch.0 > 0
             && id.epoch <= self.epoch;
+        if is_possible && self.contradicts_snapshot(id) {
+            return self.on_contradiction(cx, id);
+        }
         // Differs from Kafka, which downloads any snapshot and exits if it is not ahead of the log.
         if !is_possible || id.offset <= self.committed {
             let committed = self.committed;

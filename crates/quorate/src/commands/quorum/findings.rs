@@ -31,7 +31,7 @@ pub(super) fn check(findings: &[Finding], leader: &QuorumDescription) -> Result<
     let has = |kind| findings.iter().any(|finding| finding.kind == kind);
     if has(FindingKind::TwoHistories) {
         return Err(Failure::new(
-            "found two leaders with one cluster id; see the alarms on stdout",
+            "found two histories with one cluster id; see the alarms on stdout",
         ));
     }
     if has(FindingKind::StuckVoter) && leader.voters().tolerated().is_none() {

@@ -1,0 +1,73 @@
+//! The driver's part in `docs/protocol/committed-offset.md`: it has the committed offset stored,
+//! and reads the batch that the replica compares with its leader's.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::history::Committed;
+use quorate_core::{Instant, Offset};
+use quorate_storage::fs::FileSystem;
+use quorate_storage::{LogReader, TailRead};
+
+use super::{Driver, Replies};
+
+/// The offset may trail by half a second. The other half of that is for its sync.
+const STORE_INTERVAL: Duration = Duration::from_millis(250);
+
+pub(super) struct HistoryState {
+    read_batch: Box<dyn Fn(Offset) -> Option<Bytes> + Send>,
+    stored: Offset,
+    next_store: Instant,
+}
+
+impl HistoryState {
+    pub(super) fn new<F: FileSystem>(reader: LogReader<F>) -> HistoryState {
+        HistoryState {
+            read_batch: Box::new(move |offset| reader.batch_at(offset)),
+            // After a kill, the offset in the file may not be durable yet.
+            stored: Offset::ZERO,
+            next_store: Instant::default(),
+        }
+    }
+}
+
+impl<R: Replies> Driver<R> {
+    pub(super) fn load_last_batch(&mut self) {
+        self.replica.load_last_batch(|at| match self.log.tail().read(at, Offset(i64::MAX), 0) {
+            TailRead::Hot(mut batches) => batches.pop(),
+            _ => (self.history.read_batch)(at),
+        });
+    }
+
+    pub(super) fn store_deadline(&self) -> Option<Instant> {
+        self.offset_to_store().map(|_| self.history.next_store)
+    }
+
+    pub(super) fn store_committed(&mut self, now: Instant) {
+        if self.history.next_store <= now
+            && let Some(offset) = self.offset_to_store()
+        {
+            self.actions.committed = Some(Committed { offset, is_exact: false });
+            (self.history.stored, self.history.next_store) = (offset, now + STORE_INTERVAL);
+        }
+    }
+
+    /// Stores the offset for the last time. It is exact only if the log is durable up to it.
+    pub(super) fn store_final_committed(&mut self) {
+        let known = self.replica.known_committed();
+        self.actions.committed = match known.offset <= self.replica.durable_end() {
+            true => Some(known),
+            false => self.durable_committed().map(|offset| Committed { offset, is_exact: false }),
+        };
+    }
+
+    fn offset_to_store(&self) -> Option<Offset> {
+        self.durable_committed().filter(|offset| *offset > self.history.stored)
+    }
+
+    fn durable_committed(&self) -> Option<Offset> {
+        let offset = self.replica.known_committed().offset.min(self.replica.durable_end());
+        // While a snapshot is being installed, the disk has the replaced log below its end.
+        (offset > self.replica.log_start()).then_some(offset)
+    }
+}
