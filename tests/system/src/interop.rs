@@ -15,6 +15,7 @@ mod mixed;
 mod moves;
 mod mutations;
 mod reassignment;
+mod resize;
 mod security;
 mod slow_link;
 mod snapshots;
@@ -75,6 +76,8 @@ pub(crate) enum Options {
     Target(target::Options),
     /// Voter changes of each implementation under a leader of the other.
     Voters(voters::Options),
+    /// A static quorum with a Java voter grows and shrinks; a wiped Java founder is refused.
+    Resize,
     /// Mutated frames against a quorum of Quorate nodes.
     Mutations(mutations::Options),
     /// A Quorate voter catches up from a Java leader over a link of 250 kB/s.
@@ -96,6 +99,7 @@ pub(crate) fn cases(options: Options) -> Vec<Case> {
         Options::Lead(options) => mixed::lead_cases(&options),
         Options::Security(options) => security::cases(&options),
         Options::Snapshots(options) => snapshots::cases(&options),
+        Options::Resize => resize::cases(),
         Options::Spares => spares::cases(),
         Options::Target(options) => target::cases(&options),
         Options::Voters(options) => voters::cases(&options),

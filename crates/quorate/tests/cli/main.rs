@@ -35,5 +35,6 @@ mod server;
 mod snapshot;
 mod start_scripts;
 mod support;
+mod two_histories;
 mod voter_list;
 mod voters;

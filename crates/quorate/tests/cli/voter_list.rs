@@ -3,12 +3,13 @@
 use std::path::Path;
 
 use quorate_admin::block_on;
-use quorate_testkit::{End, NO_IDLE_WRITES, NodeSpec, ProcessCluster, wait_for};
+use quorate_testkit::{End, NO_IDLE_WRITES, NodeSpec, ProcessCluster, Signal, wait_for};
 use quorate_wire::message::DescribeClusterRequest;
 use tempfile::TempDir;
 
 use crate::repair::{BUSY, batches_below, log};
-use crate::support::{BINARY, STABLE, TIMEOUT, quorate, text, wait_until};
+use crate::support::{BINARY, LEADER, STABLE, TIMEOUT, quorate, text, wait_until};
+use crate::two_histories::{start_and_refuse, wait_until_stored, whole_log};
 
 /// Returns `all` formatted static voters. The first `old` run as a quorum of their own.
 fn running(dir: &TempDir, old: i32, all: usize, properties: &str) -> ProcessCluster {
@@ -33,12 +34,12 @@ fn start_as(spec: NodeSpec, cluster: &mut ProcessCluster, id: i32, voters: i32) 
     cluster.start(id).unwrap();
 }
 
-fn doctor(cluster: &ProcessCluster) -> String {
+pub(crate) fn doctor(cluster: &ProcessCluster) -> String {
     text(&quorate(["doctor", "--timeout=0", "--bootstrap-controller", &cluster.bootstrap()]).stdout)
 }
 
 /// Waits until these nodes have all that the leader has committed so far, and checks the content.
-fn wait_for_equal_logs(cluster: &mut ProcessCluster, last: i32) {
+pub(crate) fn wait_for_equal_logs(cluster: &mut ProcessCluster, last: i32) {
     let now = cluster.wait_for_leader(0).unwrap();
     let committed = |id| batches_below(cluster.node(id).unwrap(), now.high_watermark);
     let are_equal =
@@ -106,7 +107,17 @@ fn new_voters_do_not_elect_a_lagging_voter() {
     let mut cluster = running(&dir, 3, 5, BUSY);
     wait_for_equal_logs(&mut cluster, 3);
     cluster.end(3, End::Terminate).unwrap();
-    let end = batches_below(cluster.node(3).unwrap(), i64::MAX).last().unwrap().end().0 + 10;
+    // The new voters copy the start of an epoch of which node 3 has never heard.
+    let before = cluster.wait_for_leader(0).unwrap();
+    cluster.end(before.leader, End::Kill).unwrap();
+    cluster.start(before.leader).unwrap();
+    (4..=5).for_each(|id| start(&mut cluster, id, 5));
+    let copied = cluster.wait_for_leader(before.epoch).unwrap().high_watermark;
+    for id in 4..=5 {
+        wait_until_stored(&cluster, id, copied);
+        cluster.end(id, End::Terminate).unwrap();
+    }
+    let end = whole_log(&cluster, 5).last().unwrap().end().0 + 20;
     wait_until("more commits", || cluster.wait_for_leader(0).unwrap().high_watermark >= end);
     cluster.kill_all();
     let log = batches_below(cluster.node(1).unwrap(), end);
@@ -115,6 +126,63 @@ fn new_voters_do_not_elect_a_lagging_voter() {
     (1..=2).for_each(|id| start(&mut cluster, id, 5));
     wait_for_equal_logs(&mut cluster, 5);
     assert_eq!(batches_below(cluster.node(5).unwrap(), end), log);
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn two_new_voters_get_no_vote_from_the_old_list_and_never_erase_its_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let properties = format!("{BUSY}\ncontroller.quorum.fetch.timeout.ms=2000");
+    let mut cluster = running(&dir, 3, 5, &properties);
+    (4..=5).for_each(|id| start(&mut cluster, id, 5));
+    wait_for_equal_logs(&mut cluster, 5);
+    cluster.end(3, End::Terminate).unwrap();
+    let advance = |cluster: &mut ProcessCluster, ids: [i32; 2]| {
+        let end = cluster.wait_for_leader(0).unwrap().high_watermark + 20;
+        ids.into_iter().for_each(|id| wait_until_stored(cluster, id, end));
+    };
+    advance(&mut cluster, [4, 5]);
+
+    // To the others, two paused nodes look like the far side of a partition.
+    (1..=2).for_each(|id| cluster.process(id).unwrap().signal(Signal::STOP).unwrap());
+    cluster.start(3).unwrap();
+    cluster.wait_for_log(3, "which is not in its controller.quorum.voters").unwrap();
+    assert!((4..=5).all(|id| !log(cluster.node(id).unwrap()).contains(LEADER)));
+    (3..=5).for_each(|id| cluster.end(id, End::Kill).unwrap());
+    (1..=2).for_each(|id| cluster.process(id).unwrap().signal(Signal::CONT).unwrap());
+    advance(&mut cluster, [1, 2]);
+    let epoch = cluster.wait_for_leader(0).unwrap().epoch;
+    cluster.kill_all();
+
+    // An empty node 3 does help them, as a Java voter would.
+    cluster.wipe(3).unwrap();
+    (3..=5).for_each(|id| start(&mut cluster, id, 5));
+    while cluster.wait_for_leader(0).unwrap().epoch <= epoch + 2 {
+        cluster.kill_all();
+        (3..=5).for_each(|id| cluster.start(id).unwrap());
+    }
+    (1..=2).for_each(|id| start_and_refuse(&mut cluster, id));
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn a_cleanly_stopped_leader_rejoins_a_shorter_list() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = running(&dir, 5, 5, BUSY);
+    wait_for_equal_logs(&mut cluster, 5);
+    // With this short election timeout, another voter can win on a busy machine.
+    wait_until("leader 1", || cluster.run_quorum_command(&["transfer", "--to", "1"]).is_ok());
+    wait_for_equal_logs(&mut cluster, 5);
+    (2..=5).rev().for_each(|id| cluster.end(id, End::Terminate).unwrap());
+    wait_until("an uncommitted tail", || {
+        whole_log(&cluster, 1).len() > whole_log(&cluster, 2).len()
+    });
+    cluster.end(1, End::Terminate).unwrap();
+    (2..=3).for_each(|id| start(&mut cluster, id, 3));
+    cluster.wait_for_leader(0).unwrap();
+    start(&mut cluster, 1, 3);
+    wait_for_equal_logs(&mut cluster, 3);
+    assert!(!doctor(&cluster).contains("changed-voter-list"));
 }
 
 #[test]
