@@ -2,6 +2,7 @@
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use crate::ids::{Instant, NodeId, Offset};
 use crate::io::RequestId;
@@ -38,6 +39,8 @@ struct Stream {
     high_watermark: Option<Offset>,
     /// When to push even without records.
     push_at: Instant,
+    /// When the next push that the follower acknowledges is due.
+    heartbeat_at: Instant,
     /// When records were last pushed.
     pushed_at: Instant,
     /// A push was once acknowledged within the linger. Records then linger while the last
@@ -94,6 +97,7 @@ impl Replica {
             streams.ends.push_back((self.log.end(), 0));
         }
         let stream = Stream {
+            heartbeat_at: now + heartbeat_interval(&fetch.request),
             fetch,
             pushed,
             renews_at: pushed,
@@ -172,8 +176,16 @@ impl Replica {
             }
             let end = end.max(stream.pushed);
             self.send_records(cx, stream, stream.fetch.id.in_stream(), end);
-            // The heartbeat's acknowledgement must arrive before the stream times out.
-            stream.push_at = cx.now + max_wait(request) * 3 / 4;
+            // The follower does not acknowledge a push that only raises the high watermark.
+            let is_acknowledged =
+                end > stream.pushed || stream.high_watermark == self.high_watermark;
+            if is_acknowledged || stream.heartbeat_at <= cx.now {
+                if !is_acknowledged {
+                    self.send_records(cx, stream, stream.fetch.id.in_stream(), end);
+                }
+                stream.heartbeat_at = cx.now + heartbeat_interval(request);
+            }
+            stream.push_at = stream.heartbeat_at;
             (stream.pushed, stream.high_watermark) = (end, self.high_watermark);
         }
         true
@@ -184,6 +196,11 @@ impl Replica {
         let range = LogRange { from, to, max_bytes: MAX_RECORD_BYTES, generation };
         self.respond_to_fetch(cx, id, &stream.fetch, FetchOutcome::Records(range));
     }
+}
+
+/// A heartbeat's acknowledgement must arrive before the stream times out.
+fn heartbeat_interval(request: &FetchRequest) -> Duration {
+    max_wait(request) * 3 / 4
 }
 
 #[cfg(test)]
