@@ -1,6 +1,6 @@
 //! The connections of a service: its clients, and its requests to the leader.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,7 +20,7 @@ use crate::NodeConfig;
 use crate::clock::Clock;
 use crate::driver::Channels;
 
-/// The time by which the response to a lone forwarded request follows the high watermark. The
+/// The time by which the response to a forwarded request follows the high watermark. The
 /// forwarding broker applies the change meanwhile, so its client usually reads its own change. A Java
 /// controller leaves a broker that time only because it responds more slowly.
 const BROKER_HEAD_START: Duration = Duration::from_millis(1);
@@ -38,32 +38,12 @@ pub(crate) struct ServiceLink {
     pub(crate) messages: mpsc::UnboundedReceiver<ServiceMessage>,
     pub(crate) sender: mpsc::UnboundedSender<ServiceMessage>,
     features: watch::Sender<Features>,
-    replies: HashMap<ReplyId, ServiceReply>,
-    forwarded: Forwarded,
+    replies: HashMap<ReplyId, (ApiKey, ServiceReply)>,
     requests: u64,
     clock: Clock,
     connector: Connector,
     client_id: String,
     request_timeout: Duration,
-}
-
-/// The forwarded requests in flight.
-#[derive(Default)]
-struct Forwarded {
-    open: HashSet<ReplyId>,
-    alone: Option<ReplyId>,
-}
-
-impl Forwarded {
-    fn begin(&mut self, id: ReplyId) {
-        self.alone = self.open.is_empty().then_some(id);
-        self.open.insert(id);
-    }
-
-    /// Returns whether this was a forwarded request that has overlapped with no other.
-    fn end(&mut self, id: ReplyId) -> bool {
-        self.open.remove(&id) && self.alone == Some(id)
-    }
 }
 
 impl ServiceLink {
@@ -87,7 +67,6 @@ impl ServiceLink {
             sender,
             features,
             replies: HashMap::new(),
-            forwarded: Forwarded::default(),
             requests: 0,
             clock,
             connector,
@@ -107,10 +86,7 @@ impl ServiceLink {
             ServiceMessage::Request(request, reply) => {
                 self.requests += 1;
                 let id = ReplyId::new(self.requests);
-                self.replies.insert(id, reply);
-                if request.api() == ApiKey::Envelope {
-                    self.forwarded.begin(id);
-                }
+                self.replies.insert(id, (request.api(), reply));
                 driver.on_service_input(ServiceInput::Request { id, request });
             }
             ServiceMessage::Input(input) => driver.on_service_input(input),
@@ -128,9 +104,10 @@ impl ServiceLink {
             self.features.send_replace(features);
         }
         for (id, response) in actions.service_responses.drain(..) {
-            let was_alone = self.forwarded.end(id);
-            let Some((reply, response)) = self.replies.remove(&id).zip(response) else { continue };
-            if was_alone {
+            let Some(((api, reply), response)) = self.replies.remove(&id).zip(response) else {
+                continue;
+            };
+            if api == ApiKey::Envelope {
                 tokio::spawn(async move {
                     tokio::time::sleep(BROKER_HEAD_START).await;
                     reply.send(response);
@@ -214,21 +191,5 @@ impl<M: StateMachine> StateMachine for Plain<M> {
 
     fn leader_changed(&mut self, leadership: &Leadership) {
         self.0.leader_changed(leadership);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_lone_forwarded_request_waits_for_its_broker() {
-        let ([first, second, third, direct], mut forwarded) =
-            ([1, 2, 3, 4].map(ReplyId::new), Forwarded::default());
-        forwarded.begin(first);
-        forwarded.begin(second);
-        assert_eq!([first, second].map(|id| forwarded.end(id)), [false, false]);
-        forwarded.begin(third);
-        assert_eq!([direct, third].map(|id| forwarded.end(id)), [false, true]);
     }
 }
