@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::task::Poll;
 
+use socket2::{Domain, Socket, Type};
 use tokio::net::{TcpStream, lookup_host};
 use tracing::warn;
 
@@ -33,10 +34,16 @@ pub fn bind_host(host: &str, port: u16) -> io::Result<Vec<TcpListener>> {
 }
 
 fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = TcpListener::bind(address)?;
-    socket2::SockRef::from(&socket).listen(BACKLOG)?;
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    if address.ip() == Ipv6Addr::UNSPECIFIED {
+        // As in Java, the wildcard accepts IPv4 too, whatever net.ipv6.bindv6only says.
+        socket.set_only_v6(false)?;
+    }
+    socket.set_reuse_address(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
     socket.set_nonblocking(true)?;
-    Ok(socket)
+    Ok(socket.into())
 }
 
 fn bind_families(addresses: &[SocketAddr]) -> io::Result<Vec<TcpListener>> {
