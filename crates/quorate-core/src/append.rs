@@ -204,7 +204,10 @@ impl Replica {
             voters: voters.ids().collect(),
             granting,
         }];
-        let mine = self.config.voter();
+        // A new address waits for another voter to test it (`address.rs`).
+        let waits = self.has_new_address() && !self.is_only_voter();
+        let kept = voters.find(self.config.node).filter(|_| waits).cloned();
+        let mine = kept.unwrap_or_else(|| self.config.voter());
         let is_new = self.voters.voters_offset() == Some(BOOTSTRAP_OFFSET);
         let has_moved = voters.find(self.config.node).is_some_and(|stored| *stored != mine);
         let has_target = self.inherit_target(cx.now);

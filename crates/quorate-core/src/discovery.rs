@@ -17,6 +17,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use crate::address::Attempts;
 use crate::ids::{Endpoint, NodeId, ReplicaKey};
 use crate::io::Destination;
 use crate::message::{ErrorCode, Request, Unreachable, VoteRequest, VoteResponse, VoterAnswer};
@@ -30,6 +31,8 @@ pub(crate) struct Discovery {
     /// The remaining probes, as (server, voter). Only a server's first probe can be in flight.
     probes: BTreeSet<(usize, ReplicaKey)>,
     found: BTreeMap<NodeId, Found>,
+    /// For `address.rs`. They outlast an epoch, because a failed handover causes an election.
+    pub(crate) handovers: Attempts,
 }
 
 /// A voter that has responded at a bootstrap server.

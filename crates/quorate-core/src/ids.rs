@@ -179,6 +179,13 @@ impl ListenerName {
 }
 
 impl Endpoint {
+    /// Whether the host is `localhost` or a loopback address. No name is resolved.
+    #[doc(hidden)]
+    pub fn is_loopback(&self) -> bool {
+        self.host.eq_ignore_ascii_case("localhost")
+            || self.host.parse().is_ok_and(|ip: core::net::IpAddr| ip.to_canonical().is_loopback())
+    }
+
     /// Creates an endpoint from a host and a port.
     pub fn new(host: &str, port: u16) -> Endpoint {
         Endpoint { host: Arc::from(host), port }

@@ -21,6 +21,7 @@
 
 extern crate alloc;
 
+mod address;
 pub mod alarms;
 mod append;
 #[doc(hidden)]

@@ -130,6 +130,7 @@ impl Replica {
             "epoch {epoch} has the leader {known:?} already, not {leader}"
         );
         self.enter_epoch(epoch);
+        self.discovery.handovers.remove(&leader);
         let role = Follower::new(leader, endpoints, cx.now + self.config.fetch_timeout);
         self.enter(cx, Role::Follower(role), reason);
         let has_elected = known.is_none() && self.voted.is_some_and(|voted| voted.id == leader);

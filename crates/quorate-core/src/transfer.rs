@@ -124,6 +124,8 @@ pub(crate) struct Transfer {
     limit: Instant,
     pub(crate) deadline: Instant,
     pub(crate) is_paused: bool,
+    /// The reason that the leader gives when it resigns.
+    pub(crate) reason: &'static str,
 }
 
 impl Transfer {
@@ -166,6 +168,7 @@ impl Replica {
             limit: now + timeout,
             deadline: now + timeout.min(self.config.request_timeout),
             is_paused: false,
+            reason: "it transfers its leadership",
         });
         Ok(())
     }
@@ -197,7 +200,7 @@ impl Replica {
         // With the whole log committed, no append has an unknown outcome.
         let is_ready = transfer.is_paused && held == Some(end) && self.high_watermark == Some(end);
         if is_ready && is_voter {
-            return self.resign_for(cx, target);
+            return self.resign_for(cx, target, transfer.reason);
         }
         if is_voter && cx.now < transfer.deadline {
             leader.transfer = Some(transfer);
@@ -214,8 +217,8 @@ impl Replica {
         self.seal_open_batch(cx);
     }
 
-    fn resign_for(&mut self, cx: &mut Context<'_>, target: ReplicaKey) {
-        self.become_resigned(cx, "it transfers its leadership");
+    fn resign_for(&mut self, cx: &mut Context<'_>, target: ReplicaKey, reason: &'static str) {
+        self.become_resigned(cx, reason);
         if let Role::Resigned(role) = &mut self.role {
             (role.preferred, role.target) = (vec![target], Some(target.id));
         }

@@ -57,6 +57,8 @@ pub(crate) struct Leader {
     pub(crate) volatile_voters: Option<VoterSet>,
     pub(crate) identities: Identities,
     pub(crate) endpoint_probes: EndpointProbes,
+    /// The number of checks that found this leader's own address unrecorded (`address.rs`).
+    pub(crate) address_checks: u8,
     /// When the high watermark last advanced, or the epoch began.
     pub(crate) committed_at: Instant,
     pub(crate) rounds: Rounds,
@@ -183,6 +185,7 @@ impl Leader {
             reassignment: None,
             target_request: None,
             endpoint_probes: EndpointProbes::default(),
+            address_checks: 0,
             volatile_voters: None,
             identities: Identities::default(),
             committed_at: now,
@@ -383,6 +386,16 @@ impl Leader {
     /// The directory id in a voter's latest Fetch, if it had one.
     pub(crate) fn fetch_directory(&self, voter: NodeId) -> Option<DirectoryId> {
         self.voters.get(&voter).and_then(|progress| progress.directory)
+    }
+
+    /// The endpoints in a replica's latest Fetch.
+    pub(crate) fn fetch_endpoints(
+        &self,
+        replica: ReplicaKey,
+        voters: &VoterSet,
+    ) -> Option<&Endpoints> {
+        let voter = self.voters.get(&replica.id).filter(|_| voters.contains(&replica));
+        voter.or_else(|| self.observers.get(&replica)).map(|progress| &progress.endpoints)
     }
 
     /// Whether an observer that has fetched recently lacks records below `end`.

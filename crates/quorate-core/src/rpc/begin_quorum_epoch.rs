@@ -16,6 +16,7 @@ use crate::role::Role;
 
 impl Replica {
     /// Every half fetch timeout, sends BeginQuorumEpoch to voters that did not fetch in that time.
+    /// The check of the leader's own address shares this timer.
     pub(super) fn send_begin_quorum_epochs(&mut self, cx: &mut Context<'_>) {
         let period = self.config.fetch_timeout / 2;
         let Role::Leader(leader) = &mut self.role else {
@@ -31,6 +32,7 @@ impl Replica {
                 self.send_begin_quorum_epoch(cx, id);
             }
         }
+        self.check_own_address(cx);
     }
 
     /// Returns false if the voter has no endpoint.

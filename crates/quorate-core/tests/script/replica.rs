@@ -58,21 +58,28 @@ pub(crate) fn voters(text: &str) -> Result<VoterSet, String> {
         return Ok(voters(set)?.with_target(Some(target.ok_or("invalid target")?)));
     }
     let entry = |text: &str| match text.split_once(':') {
-        Some((voter, port)) => Ok((key(voter)?, Some(parse(port)?))),
+        Some((voter, address)) => Ok((key(voter)?, Some(address_of(key(voter)?.id.0, address)?))),
         None => Ok((key(text)?, None)),
     };
     let keys = text.split(',').map(entry).collect::<Result<Vec<_>, String>>()?;
-    let voters = keys.iter().map(|(key, port)| {
+    let voters = keys.iter().map(|(key, at)| {
         let kraft_versions = match key.directory {
             Some(_) => KRaftVersion::SUPPORTED,
             None => (KRaftVersion(0), KRaftVersion(0)),
         };
-        let mut at = endpoint(key.id.0);
-        at.port = port.unwrap_or(at.port);
+        let at = at.clone().unwrap_or_else(|| endpoint(key.id.0));
         let endpoints = Endpoints::from([(listener(), at)]);
         (key.id, Voter { directory: key.directory, endpoints, kraft_versions })
     });
     VoterSet::new(voters).ok_or_else(|| format!("an id comes twice in {text}"))
+}
+
+/// Parses `HOST:PORT`, or a port on the node's usual host.
+fn address_of(id: i32, text: &str) -> Result<Endpoint, String> {
+    Ok(match text.split_once(':') {
+        Some((host, port)) => Endpoint::new(host, parse(port)?),
+        None => Endpoint { port: parse(text)?, ..endpoint(id) },
+    })
 }
 
 /// `100@4:5000` as a snapshot; without the colon it has 1000 bytes.
@@ -104,10 +111,7 @@ pub(crate) fn description(words: &mut Words) -> Result<Description, String> {
     let mine = words.value::<char>("dir")?.map_or_else(|| usual_directory(id), directory);
     let mut config = Config::new(NodeId(id), mine, listener());
     config.high_watermark_linger = Duration::ZERO;
-    let mut at = endpoint(id);
-    if let Some(port) = words.value("port")? {
-        at.port = port;
-    }
+    let at = words.value::<String>("port")?.map_or(Ok(endpoint(id)), |it| address_of(id, &it))?;
     config.endpoints = Endpoints::from([(listener(), at)]);
     if words.flag("also-external") {
         config.endpoints.insert(ListenerName::new("EXTERNAL"), Endpoint::new("external", 9999));

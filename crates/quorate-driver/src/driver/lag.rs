@@ -308,6 +308,7 @@ impl<R: Replies> Driver<R> {
         let fetching = voters.iter().filter(|voter| {
             voter.key.id != me && voter.last_fetch.is_some_and(|ago| ago <= lag.fetch_timeout)
         });
+        let fetching = fetching.filter(|voter| !self.replica.would_hand_back(voter.key.id));
         let mut unasked: VecDeque<_> = fetching.map(|voter| voter.key.id).collect();
         unasked.rotate_left(lag.search.transfers as usize % unasked.len().max(1));
         lag.search.unasked = unasked;
