@@ -18,7 +18,7 @@ use quorate_core::io::{CorrelationId, Input, RequestId};
 use quorate_core::message::{
     AddVoterRequest, Changed, LogRange, QuorumDescription, Request, Response, Unreachable, Via,
 };
-use quorate_core::{Endpoints, Epoch, Instant, ListenerName, NodeId, Offset, ReplicaKey};
+use quorate_core::{Endpoint, Endpoints, Epoch, Instant, ListenerName, NodeId, Offset, ReplicaKey};
 use quorate_rpc::audit::CHANGES;
 use quorate_rpc::extension::{ExtensionRequest, ExtensionResponse};
 use quorate_wire::Uuid;
@@ -70,6 +70,8 @@ struct Term {
 struct Check {
     id: CorrelationId,
     to: NodeId,
+    /// The spare's advertised address, if the check went there.
+    alias: Option<Endpoint>,
     until: Instant,
     committed: Offset,
 }
@@ -96,11 +98,17 @@ impl Term {
         response: &Result<ExtensionResponse, Unreachable>,
         timing: Timing,
     ) {
-        if let Some(Check { to, committed, .. }) = self.check.take()
+        if let Some(Check { to, alias, committed, .. }) = self.check.take()
             && let Some(member) = self.members.get_mut(&to)
         {
-            member.on_checked(to, response, committed, timing);
-            (member.check_at, self.has_news) = (now + timing.probation / 2, true);
+            match alias {
+                Some(address) => member.on_alias_checked(now, &address, response),
+                None => member.on_checked(to, response, committed, timing),
+            }
+            if member.alias_to_check().is_none() {
+                member.check_at = now + timing.probation / 2;
+            }
+            self.has_news = true;
         }
     }
 }
@@ -253,7 +261,12 @@ impl<R: Replies> Driver<R> {
         let ids = || self.replica.voters().ids().chain(policy.members.keys().copied());
         term.members.retain(|id, _| ids().any(|it| it == *id));
         for id in ids() {
-            term.members.entry(id).or_insert_with(|| Member::new(now));
+            let member = term.members.entry(id).or_insert_with(|| Member::new(now));
+            let key = ReplicaKey::new(id, member.directory());
+            let is_voter = term.voters.contains(&key);
+            let advertised = self.replica.advertised_endpoint(key).filter(|_| !is_voter);
+            member.set_alias(now, advertised.filter(|it| Some(*it) != policy.members.get(&id)));
+            member.would_hand_back = is_voter && self.replica.would_hand_back(id);
         }
         let members = term.members.iter_mut();
         let nodes: Vec<_> =
@@ -290,9 +303,12 @@ impl<R: Replies> Driver<R> {
             Some((member.check_at, *id, spares.policy.members.get(id).or(recorded)?.clone()))
         });
         if let Some((_, to, endpoint)) = due.min() {
+            let alias = term.members[&to].alias_to_check().cloned();
+            let endpoint = alias.clone().unwrap_or(endpoint);
             let timeout = self.calls.request_timeout;
             let id = self.call_endpoint(endpoint, ExtensionRequest::CheckFitness, timeout);
-            term.check = Some(Check { id, to, until: now + timeout, committed: self.committed });
+            term.check =
+                Some(Check { id, to, alias, until: now + timeout, committed: self.committed });
         }
     }
 

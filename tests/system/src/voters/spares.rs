@@ -13,7 +13,10 @@ use crate::case::{Case, Stage};
 const ADDING: &str = "adding a voter automatically";
 
 pub(super) fn cases(is_quick: bool) -> Vec<Case> {
-    let mut cases = vec![Case::new("voters::spares::kills", kills)];
+    let mut cases = vec![
+        Case::new("voters::spares::kills", kills),
+        Case::new("voters::spares::addresses", addresses),
+    ];
     if !is_quick {
         cases.push(Case::new("voters::spares::restarts", restarts));
         cases.push(Case::new("voters::spares::zones", zones));
@@ -118,6 +121,50 @@ fn kills(stage: &Stage) -> Result<String> {
             now.voters.len() == 3 && !now.voters.contains(&killed[2])
         })?;
         Ok(format!("voters {:?}", now.voters))
+    })?;
+    finish(cluster)
+}
+
+fn addresses(stage: &Stage) -> Result<String> {
+    let timeout = "controller.quorum.fetch.timeout.ms=1000";
+    let cluster = &mut start(stage, 4000, timeout)?;
+    let advertise = |cluster: &mut ProcessCluster, id, address: &str| {
+        let spec = NodeSpec::quorate().properties(&pool(cluster, 4000)).properties(timeout);
+        cluster.end(id, End::Terminate)?;
+        cluster.replace(
+            id,
+            spec.properties(&format!("advertised.listeners=CONTROLLER://{address}")),
+        )?;
+        cluster.start(id)
+    };
+    let copied = cluster.node(1)?.endpoint();
+    stage.step("a spare is fit under another name, but not with a copied address", || {
+        advertise(cluster, 4, &copied)?;
+        advertise(cluster, 5, &format!("localhost:{}", cluster.port(5)?))?;
+        let texts =
+            ["4 has not been reached at its advertised", "wrong-address: spare 4", "5 is fit"];
+        let describe = cluster.quorum_command(&["describe"]);
+        wait_for_output(describe, |out| texts.iter().all(|text| out.contains(text)))?;
+        Ok(String::new())
+    })?;
+    stage.step("a leader with a copied address hands over", || {
+        // No spare may replace the voter while it restarts.
+        cluster.end(5, End::Kill)?;
+        advertise(cluster, 3, &copied)?;
+        let log = cluster.node(3)?.log();
+        wait_for("node 3 to lead and resign", TIMEOUT, || {
+            if !matching_lines(&log, |line| line.contains("address is untested"))?.is_empty() {
+                return Ok(Some(()));
+            }
+            run(&mut cluster.quorum_command(&["transfer", "--to=3", "--timeout=2"]), TIMEOUT)?;
+            Ok(None)
+        })?;
+        wait_until(cluster, "another leader", |now| now.leader != 3)?;
+        let recorded = cluster.node(3)?.endpoint();
+        wait_for_output(cluster.quorum_command(&["describe"]), |out| {
+            out.lines().any(|line| line.starts_with("CurrentVoters") && line.contains(&recorded))
+        })?;
+        Ok(String::new())
     })?;
     finish(cluster)
 }

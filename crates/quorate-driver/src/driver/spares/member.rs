@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_core::config::Config;
 use quorate_core::message::{QuorumDescription, Unreachable};
-use quorate_core::{DirectoryId, Instant, NodeId, Offset, ReplicaKey};
+use quorate_core::{DirectoryId, Endpoint, Instant, NodeId, Offset, ReplicaKey};
 use quorate_rpc::extension::ExtensionResponse;
 
 use super::decide::{Fitness, Node, Voter};
@@ -40,12 +40,25 @@ struct Report {
     problem: Option<&'static str>,
 }
 
+/// An address that a spare advertises in place of its address in the pool. It needs its own check.
+struct Alias {
+    address: Endpoint,
+    /// Whether the next check goes to this address.
+    is_next: bool,
+    /// The time of the first check, or of the last success.
+    since: Instant,
+    is_reached: bool,
+}
+
 #[derive(Default)]
 pub(super) struct Member {
     /// The last sign of life, or else the time at which this leader began to look for one.
     pub(super) heard_at: Instant,
     pub(super) check_at: Instant,
     report: Option<Report>,
+    alias: Option<Alias>,
+    /// Whether the node is a voter that would not keep the leadership because of its address.
+    pub(super) would_hand_back: bool,
     /// The last time at which the node remembered a handover for lag, which it soon forgets.
     lagged_at: Option<Instant>,
     /// The high watermark at the previous check, which the node must have applied by the next.
@@ -65,10 +78,47 @@ impl Member {
         self.report.as_ref()?.directory
     }
 
+    pub(super) fn set_alias(&mut self, now: Instant, address: Option<&Endpoint>) {
+        if self.alias.as_ref().map(|it| &it.address) != address {
+            let alias = |address| Alias { address, is_next: true, since: now, is_reached: false };
+            (self.alias, self.check_at) = (address.cloned().map(alias), now);
+        }
+    }
+
+    /// The advertised address, if the next check goes there.
+    pub(super) fn alias_to_check(&self) -> Option<&Endpoint> {
+        self.alias.as_ref().filter(|it| it.is_next).map(|it| &it.address)
+    }
+
+    /// The advertised address if the node is not reached there, and since when.
+    pub(super) fn unreached_alias(&self) -> Option<(&Endpoint, Instant)> {
+        self.alias.as_ref().filter(|it| !it.is_reached).map(|it| (&it.address, it.since))
+    }
+
+    /// Records the result of a check at the advertised address, where another node may respond.
+    pub(super) fn on_alias_checked(
+        &mut self,
+        now: Instant,
+        address: &Endpoint,
+        response: &Result<ExtensionResponse, Unreachable>,
+    ) {
+        let directory = self.directory();
+        let Some(alias) = self.alias.as_mut().filter(|it| it.address == *address) else { return };
+        alias.is_next = false;
+        alias.is_reached = matches!(response, Ok(ExtensionResponse::DescribeApply(Ok(node)))
+            if DirectoryId::from_bytes(node.directory_id.0) == directory);
+        if alias.is_reached {
+            alias.since = now;
+        }
+    }
+
     /// Explains why the node is not fit.
     pub(super) fn problem(&self) -> &'static str {
         match (&self.report, self.healthy_since) {
             (None, _) => "has not been checked yet",
+            (Some(Report { problem: None, .. }), _) if self.unreached_alias().is_some() => {
+                "has not been reached at its advertised address"
+            }
             (Some(report), None) => report.problem.unwrap_or("has not caught up with the log"),
             (Some(_), Some(_)) => "has only just caught up",
         }
@@ -110,6 +160,7 @@ impl Member {
             Err(_) => Some("does not respond"),
         };
         self.report = Some(report);
+        self.alias.iter_mut().for_each(|alias| alias.is_next = true);
     }
 
     /// Adds the evidence of the node's fetches, and judges it. `policy` is the leader's fingerprint.
@@ -129,6 +180,8 @@ impl Member {
         let report = self.report.as_ref();
 
         let is_healthy = report.is_some_and(|it| it.problem.is_none())
+            && self.unreached_alias().is_none()
+            && !self.would_hand_back
             && process.is_some_and(|it| is_recent(it.last_caught_up));
         self.healthy_since = is_healthy.then(|| self.healthy_since.unwrap_or(now));
         if report.is_some_and(|it| it.has_lagged) {

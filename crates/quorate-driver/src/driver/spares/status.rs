@@ -2,6 +2,7 @@
 
 use quorate_core::Instant;
 use quorate_core::alarms::{Alarm, AlarmKind};
+use quorate_core::wording::term as wording;
 use quorate_wire::message::{DescribedPool, DescribedPoolMember};
 
 use super::decide::{Fitness, Step, View};
@@ -48,6 +49,16 @@ impl Spares {
                          address, or take it out of the pool on every node"
                     );
                     alarms.push(Alarm::new(AlarmKind::MissingPoolMember, id, message));
+                }
+                if let Some((alias, since)) = member.unreached_alias()
+                    && now.since(since) > grace
+                {
+                    let message = format!(
+                        "spare {id} runs at {address} and advertises {alias}, but the leader does \
+                         not reach it there. Correct that node's {}",
+                        wording("advertised.listeners", "advertised address")
+                    );
+                    alarms.push(Alarm::new(AlarmKind::WrongAddress, id, message));
                 }
             }
             pool.members.push(described);
