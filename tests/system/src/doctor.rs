@@ -39,6 +39,8 @@ pub(crate) const CASES: &[Confined] = &[
     ("under-repair", nodes::under_repair),
     ("partitions", network::partitions),
     ("addresses", network::wrong_addresses),
+    ("loopback", network::advertised_loopback),
+    ("wildcards", network::wildcards),
     ("unknown-name", network::unknown_name),
     ("vanished-hosts", network::vanished_hosts),
     ("broken-resolver", network::broken_resolver),

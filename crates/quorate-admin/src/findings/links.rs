@@ -162,6 +162,7 @@ impl<'a> Links<'a> {
         let names = self.with(DescribedLink::UNRESOLVED).collect();
         findings.extend(blame(UnresolvableName, names, unresolved));
         findings.extend(self.with(DescribedLink::UNREACHABLE).filter_map(|edge| self.moved(edge)));
+        findings.extend(self.edges.iter().filter_map(|edge| self.loopback(edge)));
         let denied = self.with(DescribedLink::UNAUTHORIZED).collect();
         findings.extend(blame(AuthorizationFailed, denied, |edge| {
             let cause = format!("{} denies the requests of node {}", edge.target(), edge.from);
@@ -231,6 +232,32 @@ impl<'a> Links<'a> {
         };
         let is_mutual = is_lasting(edge) && self.between(edge.to, edge.from).any(is_lasting);
         self.is_target_seen(edge) && (edge.is_probe || is_mutual)
+    }
+
+    /// Checks whether a voter advertises a loopback address that does not lead another node to it.
+    fn loopback(&self, edge: &Edge) -> Option<Finding> {
+        let (from, to, DescribedLink { host, port, .. }) = (edge.from, edge.to, &edge.link);
+        let address = Some(Endpoint::new(host, *port)).filter(Endpoint::is_loopback)?;
+        let voter = self.voters.iter().find(|voter| voter.voter_id == to)?;
+        let (at, view) = self.survey.views().find(|(_, view)| is_voter(view, voter))?;
+        let is_advertised = view.listeners.iter().any(|own| own.port == *port && own.host == *host);
+        let is_missed = if edge.is(DescribedLink::UNREACHABLE) {
+            (edge.is_probe || edge.link.is_one_way)
+                && (!at.is_loopback() || self.absent(voter).is_some())
+        } else {
+            // A node with the same port connects to itself.
+            !at.is_loopback()
+                && self.survey.views().any(|(own, it)| it.node_id == from && own.port == *port)
+        };
+        (is_advertised && is_missed).then(|| {
+            let cause = format!(
+                "voter {to} runs at {at} but advertises the loopback address {address}, where \
+                 node {from} does not reach it"
+            );
+            let setting = term("advertised.listeners", "advertised address");
+            let step = format!("Correct that voter's {setting}, and restart it");
+            Finding::new(FindingKind::WrongAddress, to, &cause, &step)
+        })
     }
 
     /// Checks whether an unreachable voter runs at another address than the recorded one.

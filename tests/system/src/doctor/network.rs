@@ -1,5 +1,6 @@
 //! Partitions, wrong addresses and names that do not resolve.
 
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -80,6 +81,36 @@ pub(super) fn wrong_addresses(stage: &Stage) -> Result<()> {
     let cause = format!("node 3 at {three}, but that node runs at {moved}");
     let mut doctor = stage.doctor_at(&format!("{one},{two},{moved}"));
     doctor.names(&[("wrong-address", 3)], &[&cause]).map(drop)
+}
+
+/// Voter 3 is recorded with the loopback address that it advertises, where the others find nothing.
+pub(super) fn advertised_loopback(stage: &Stage) -> Result<()> {
+    let mut cluster = start(stage.voters(3))?;
+    let (recorded, real) = (cluster.node(3)?.endpoint(), format!("127.0.0.1:{}", free_port()?));
+    let lines =
+        format!("listeners=CONTROLLER://{real}\nadvertised.listeners=CONTROLLER://{recorded}");
+    restart(&mut cluster, 3, NodeSpec::quorate().properties(&lines))?;
+    let texts = ["advertises the loopback address", "Correct that voter's advertised.listeners"];
+    let mut doctor = stage.doctor_at(&format!("{},{real}", cluster.bootstrap()));
+    doctor.names(&[("wrong-address", 3)], &texts).map(drop)
+}
+
+/// Every wildcard accepts IPv4, although the default of this network namespace says otherwise.
+pub(super) fn wildcards(stage: &Stage) -> Result<()> {
+    let setting = Path::new("/proc/sys/net/ipv6/bindv6only");
+    if !setting.exists() {
+        return Ok(());
+    }
+    std::fs::write(setting, "1")?;
+    let mut cluster = start(stage.voters(3))?;
+    for (id, host) in (1..).zip(["", "0.0.0.0", "[::]"]) {
+        let (port, address) = (cluster.port(id)?, cluster.node(id)?.endpoint());
+        let lines = format!(
+            "listeners=CONTROLLER://{host}:{port}\nadvertised.listeners=CONTROLLER://{address}"
+        );
+        restart(&mut cluster, id, NodeSpec::quorate().properties(&lines))?;
+    }
+    stage.doctor(&cluster).finds_nothing().map(drop)
 }
 
 pub(super) fn unknown_name(stage: &Stage) -> Result<()> {
