@@ -244,9 +244,10 @@ impl Replica {
     /// Notes the log start of a verified leader. If retention has deleted its copy of `last_batch`,
     /// no later leader could be verified, so the new list counts as confirmed.
     pub(crate) fn on_leader_log_start(&mut self, start: Option<Offset>) {
+        let may_confirm = !self.may_follow_previous_list();
         let Some(change) = &mut self.list_change else { return };
         change.failed_rounds = 0;
-        if start.is_some_and(|start| start >= change.end.offset) {
+        if may_confirm && start.is_some_and(|start| start >= change.end.offset) {
             change.confirmed_at = Some(change.end.offset);
         }
     }
@@ -259,9 +260,21 @@ impl Replica {
 
     /// Notes that the leader's snapshot has replaced the log, so that nothing is left to keep.
     pub(crate) fn on_log_replaced(&mut self) {
+        let may_confirm = !self.may_follow_previous_list();
         if let Some(change) = &mut self.list_change {
-            change.confirmed_at = Some(Offset::ZERO);
+            change.kept = Offset::ZERO;
+            change.confirmed_at = may_confirm.then_some(Offset::ZERO).or(change.confirmed_at);
         }
+    }
+
+    /// Whether the leader may still commit under the list from before voters were added, as in a
+    /// rolling edit. Only a LeaderChange record can then end the rules for elections.
+    fn may_follow_previous_list(&self) -> bool {
+        self.list_change.as_ref().is_some_and(|change| {
+            change.is_growth
+                && !change.can_fork
+                && self.leader().is_none_or(|id| change.previous.contains(&id))
+        })
     }
 
     /// Stores the edited `controller.quorum.voters` once the committed log confirms it.
