@@ -8,7 +8,8 @@
 //!    turn for each voter with a lower id.
 //! 2. A voter that grants a pre-vote gives the sender time to win. If both are campaigning, each
 //!    that learns of the other starts again, since the other may have won its pre-vote already. The
-//!    longer log goes first, and then the lower id.
+//!    longer log goes first, and then the lower id. A voter that rejects a pre-vote just before its
+//!    own fetch timeout waits too, if the others can elect the sender.
 //! 3. A voter that rejects a pre-vote for the sender's shorter log retries its own failed campaign.
 //!    The sender now grants pre-votes, and may be unable to win itself. A request to the sender
 //!    that is still in flight is sent again.
@@ -72,6 +73,14 @@ impl Replica {
                 }
             }
             _ if granted => self.pre_votes_at = turn_at,
+            // This voter is about to time out too, and the rival can win without it.
+            Role::Follower(role)
+                if !is_ahead
+                    && (now..now + length).contains(&role.fetch_deadline)
+                    && count as usize > self.voters.voters().majority() =>
+            {
+                self.pre_votes_at = turn_at
+            }
             _ => {}
         }
     }
