@@ -87,7 +87,7 @@ impl Admin {
             // Reusing a recent name races with its creation and deletion.
             let count = random.pick(&[1, 1, 2]);
             self.names += if random.percent(75) { count } else { 0 };
-            let topics = (0..count).map(|n| topic(self.names + n, brokers, random)).collect();
+            let topics = (0..count).map(|n| topic(self.names + n, settings, random)).collect();
             let body = CreateTopicsRequest { topics, timeout_ms, ..Default::default() };
             Request::new(random.pick(&[2, 4, 5, 7, 7]), Body::CreateTopics(body))
         };
@@ -202,13 +202,17 @@ fn topic_name(number: u64) -> String {
     format!("t{number:03}")
 }
 
-fn topic(number: u64, brokers: usize, random: &mut Random) -> CreatableTopic {
+fn topic(number: u64, settings: &Settings, random: &mut Random) -> CreatableTopic {
+    let brokers = settings.brokers;
     let mut topic = CreatableTopic {
         name: topic_name(number),
         num_partitions: random.pick(&[1, 2, 3, 5]),
         replication_factor: random.pick(&[1, 2, 3, 3, 3]),
         ..Default::default()
     };
+    if settings.favours_disconnections {
+        return CreatableTopic { replication_factor: 3, ..topic };
+    }
     if random.percent(20) {
         let replicas = random.pick(&[2, 3, brokers]);
         let assign = |partition_index| {

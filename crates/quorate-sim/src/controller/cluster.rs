@@ -186,7 +186,8 @@ impl Cluster {
         let broker = random.index(self.brokers.len());
         if let Some(appearances) = &mut self.appearances
             && random.percent(self.settings.lies)
-            && let Some(lie) = appearances.lie(self.now, &mut self.brokers[broker], random)
+            && let Some(lie) =
+                appearances.lie(self.now, &mut self.brokers[broker], &self.settings, random)
         {
             self.note(0, || format!("broker {} appears {lie:?}", broker_id(broker)));
         } else if random.percent(self.settings.broker_faults) {

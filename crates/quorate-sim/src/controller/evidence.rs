@@ -11,6 +11,7 @@ use quorate_controller::{Controller, Evidence};
 
 use super::broker::{Broker, Phase};
 use super::probe::Report;
+use super::settings::Settings;
 use crate::clock::{MS, Micros, SECOND};
 use crate::counters::Extra;
 use crate::random::Random;
@@ -64,6 +65,7 @@ impl Appearances {
         &mut self,
         now: Micros,
         broker: &mut Broker,
+        settings: &Settings,
         random: &mut Random,
     ) -> Option<Appearance> {
         use Appearance::*;
@@ -71,7 +73,10 @@ impl Appearances {
         if self.lies.values().any(|(lie, _)| *lie == Disconnected) {
             return None;
         }
-        let lie = random.pick(&[Refusing, Refusing, Disconnected, Silent, Silent, Alive]);
+        let lie = match settings.favours_disconnections {
+            true => Disconnected,
+            false => random.pick(&[Refusing, Refusing, Disconnected, Silent, Silent, Alive]),
+        };
         let longest = random.pick(&[200 * MS, 2 * SECOND, 6 * SECOND]);
         let mut until = now + random.below(longest);
         // Each heartbeat refutes this lie, so only the broker's link to the controllers fails.

@@ -42,6 +42,8 @@ pub(super) struct Settings {
     pub(super) interruptions: u64,
     /// The percentage of operations that falsify what the controllers observe of a broker.
     pub(super) lies: u64,
+    /// Whether each such lie closes connections, and each new topic can spare a broker.
+    pub(super) favours_disconnections: bool,
     /// The percentage of admin requests that demote or promote a broker.
     pub(super) demotions: u64,
     /// The percentage of admin requests that store or change a plan. Above 0, healing is on.
@@ -79,6 +81,7 @@ impl Settings {
             reconfigurations: random.pick(&[0, 10, 30]),
             interruptions: random.pick(&[0, 5, 20]),
             lies: 0,
+            favours_disconnections: false,
             demotions: 0,
             plans: 0,
             step_partitions: random.pick(&[1, 1, 2, 5, 1000]),
@@ -89,11 +92,25 @@ impl Settings {
 
     /// Adds false evidence and demotions. Closed connections count only in a long session.
     pub(super) fn with_early_fencing(self, random: &mut Random) -> Settings {
-        Settings {
+        let settings = Settings {
             lies: random.pick(&[5, 15, 40]),
             demotions: random.pick(&[0, 10, 25]),
             session_timeout: random.pick(&[self.session_timeout, 4000 * MS, 5000 * MS]),
             ..self
+        };
+        if random.percent(75) {
+            return settings;
+        }
+        // Closed connections also need most brokers present, and partitions that can spare one.
+        Settings {
+            favours_disconnections: true,
+            session_timeout: 6000 * MS,
+            brokers: 5,
+            min_isr: 1,
+            broker_faults: 3,
+            outages: 0,
+            reconfigurations: 0,
+            ..settings
         }
     }
 
