@@ -57,6 +57,7 @@ pub(crate) fn all() -> Vec<(&'static str, Box<dyn Checker>)> {
     vec![
         ("recovery", Box::new(recovery::check)),
         ("repair", Box::<repair::Repair>::default()),
+        ("known-commits", Box::new(truncation::check_known)),
         ("separation", Box::new(separation::check)),
         ("election-safety", Box::<election_safety::ElectionSafety>::default()),
         ("epoch-monotonic", Box::new(epoch_monotonic::check)),

@@ -142,6 +142,16 @@ counters! {
     KafkaRan "script: deleted after Kafka ran";
     FormattedAgain "script: formatted again";
     MajorityAdded "voter-list: one to three without a fork";
+    LedMidResize "resize: long list leads beside a short";
+    TailTruncated "resize: truncation after a clean stop";
+    LowerShorter "founder: lower epoch, shorter log";
+    LowerLonger "founder: lower epoch, longer log";
+    EqualShorter "founder: equal epoch, shorter log";
+    EqualLonger "founder: equal epoch, longer log";
+    HigherShorter "founder: higher epoch, shorter log";
+    HigherLonger "founder: higher epoch, longer log";
+    Incomparable "founder: no batch to compare";
+    TwoHistories "founder: two histories reported";
     InstallationMissed "retired: at a new voter's address";
     ReadOnLeader "reads: on the leader";
     ReadOnFollower "reads: on a follower";

@@ -20,6 +20,7 @@ use quorate_wire::batch::BatchHeader;
 
 use crate::clock::Micros;
 use crate::disk::SimFs;
+use crate::known::KnownCommits;
 use crate::process::Reply;
 use crate::random::Digest;
 use crate::tuning::Tuning;
@@ -223,12 +224,22 @@ pub(crate) struct NodeFacts {
     pub(crate) role: &'static str,
     pub(crate) role_epoch: Epoch,
     pub(crate) high_watermark: Offset,
+    pub(crate) known: KnownCommits,
     pub(crate) described: Option<ReplicaDescription>,
 }
 
 impl NodeFacts {
     pub(crate) fn is_leader(&self) -> bool {
         self.is_up && self.role == "leader"
+    }
+
+    /// Notes the records that are both durable and below the high watermark.
+    fn note_known(&mut self, now: Micros) {
+        let count = self.durable.count_below(self.high_watermark);
+        // The disk can still have records whose truncation is pending.
+        if count > 0 && self.durable.has_prefix(&self.view.log, count) {
+            self.known.advance(now, self.durable.log[count - 1].end);
+        }
     }
 
     /// The voter set that counts for what its process sees.
@@ -309,13 +320,16 @@ impl Facts {
     /// Takes over what was seen, after the checkers have.
     pub(crate) fn take(&mut self, seen: &Seen<'_>) {
         match seen {
-            Seen::Started { node, recovered, found, description, loss } => {
+            Seen::Started { node, recovered, found, description, loss, .. } => {
                 let facts = &mut self.nodes[*node];
                 let is_damaged = std::mem::take(&mut facts.is_damaged);
                 if *loss == Some(Loss::Votes) {
                     facts.promised.push(Image::of(facts.durable.election.clone()));
                 } else if is_damaged && loss.is_some() {
                     facts.promised.push(facts.durable.clone());
+                }
+                if is_damaged {
+                    facts.known.forget();
                 }
                 facts.loss = *loss;
                 facts.durable = (*found).clone();
@@ -329,6 +343,7 @@ impl Facts {
                 let latest = recovered.snapshots.last();
                 facts.high_watermark = latest.map_or(Offset::ZERO, |latest| latest.id.offset);
                 facts.described = None;
+                facts.note_known(self.now);
             }
             Seen::Repaired { node } => {
                 self.nodes[*node].loss = None;
@@ -352,6 +367,7 @@ impl Facts {
                 let facts = &mut self.nodes[*node];
                 facts.durable.apply(write, &self.committed);
                 facts.pending.pop_front();
+                facts.note_known(self.now);
             }
             Seen::Event { node, event } => match event {
                 Event::Role { role, epoch, .. } => {
@@ -362,6 +378,7 @@ impl Facts {
                 Event::HighWatermark(high_watermark) => {
                     let facts = &mut self.nodes[*node];
                     facts.high_watermark = *high_watermark;
+                    facts.note_known(self.now);
                     let below = facts.view.count_below(*high_watermark);
                     let epoch = facts.role_epoch;
                     let latest = facts.view.voters.iter().rfind(|(at, _)| *at < below);
@@ -378,6 +395,7 @@ impl Facts {
             Seen::Crashed { node } => {
                 self.nodes[*node].is_up = false;
                 self.nodes[*node].role = "down";
+                self.nodes[*node].known.interrupt(self.now);
             }
             Seen::Outcome { outcome: Outcome::Committed { offset, .. }, .. } => {
                 self.acknowledged = self.acknowledged.max(offset.plus(1));
@@ -397,6 +415,8 @@ pub(crate) enum Seen<'a> {
         found: &'a Image,
         loss: Option<Loss>,
         description: &'a ReplicaDescription,
+        /// The offset below which the replica promises not to truncate.
+        committed: Offset,
     },
     /// A replica ends its repair.
     Repaired { node: usize },

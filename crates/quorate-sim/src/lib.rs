@@ -78,6 +78,7 @@ pub mod counters;
 mod disk;
 mod facts;
 pub mod history;
+mod known;
 mod machine;
 pub mod plan;
 mod pool;

@@ -54,6 +54,8 @@ pub(crate) struct Machine<M> {
     pub(crate) found_synced: Option<(Micros, Vec<u8>)>,
     /// A start is under way.
     pub(crate) is_starting: bool,
+    /// Whether the last process that ended closed its store with an exact committed offset.
+    pub(crate) stopped_cleanly: bool,
 }
 
 /// An end in the middle of writes.

@@ -1,10 +1,12 @@
 //! An operator's procedures that change the voters outside the protocol, as lists of steps.
 
+use std::cmp::Ordering;
 use std::ops::Range;
 
 use crate::clock::{MS, Micros, SECOND};
 use crate::plan::Plan;
 use crate::random::Random;
+use crate::world::micros;
 
 /// A procedure. The plan's observers stay stopped until it makes them voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +23,16 @@ pub(crate) enum Procedure {
     Fork,
     /// Recovers the quorum on the last nodes. The other voters return with their logs.
     Recover,
+    /// Goes from three voters to five in one rolling edit. The added voters start first.
+    Grow,
+    /// The added voters lag, and restart beside a previous voter that has missed an election.
+    GrowAfterAbsence,
+    /// Goes from five voters to three in one rolling edit. The removed voters stop first.
+    Shrink,
+    /// The same edit while all are stopped. The leader stops last and returns last.
+    ShrinkWithTail,
+    /// Formats the founder standalone again, and later returns to the first history.
+    WipeFounder,
 }
 
 /// A step. The operator begins the next one when it is complete.
@@ -29,12 +41,24 @@ pub(crate) enum Step {
     Sleep(Micros),
     /// Shuts the nodes down or kills them, and keeps them stopped.
     Stop(Range<usize>),
+    /// Shuts the node down, and keeps it stopped.
+    ShutDown(usize),
+    /// Waits for a leader and kills it. It restarts after this time.
+    KillLeader(Micros),
+    /// Separates the nodes in this bit set from the others, until the next such step.
+    Partition(u64),
+    /// Waits for a leader among the first three nodes, and continues with [`around_leader`].
+    FindLeader,
+    /// Proposes a record.
+    Write,
     /// Starts a node with these static voters or bootstrap servers.
     Start(usize, Range<usize>),
     /// Waits until each node has a committed record.
     AwaitRecords(Range<usize>),
     /// Waits until the nodes have caught up with one leader, and none is under repair.
     AwaitHealthy(Range<usize>),
+    /// Waits until these nodes are the voters, and each has known that for a second.
+    AwaitVoters(Range<usize>),
     /// Waits until a record is committed that this stopped node lacks.
     AwaitLag(usize),
     /// Waits until the node refuses its leader and raises `changed-voter-list`.
@@ -43,6 +67,14 @@ pub(crate) enum Step {
     FinishOrUndo,
     /// From here on, these stopped nodes have a history of their own.
     Fork(Range<usize>),
+    /// Formats the stopped first node as the only voter of a new history.
+    WipeFounder,
+    /// Restarts the founder and writes to it, until its epoch and its log end compare at least like
+    /// this with those of the others.
+    AdvanceFounder {
+        epoch: Ordering,
+        end: Ordering,
+    },
     /// Gives the stopped nodes empty directories, which ends their history.
     Format(Range<usize>),
     /// Installs a recovery with these voters on the nodes, from the log of the first node.
@@ -53,12 +85,23 @@ pub(crate) enum Step {
 }
 
 impl Procedure {
-    pub(crate) const ALL: [Procedure; 6] =
-        [Self::Add, Self::Remove, Self::AddMinority, Self::AddMajority, Self::Fork, Self::Recover];
+    pub(crate) const ALL: [Procedure; 11] = [
+        Self::Add,
+        Self::Remove,
+        Self::AddMinority,
+        Self::AddMajority,
+        Self::Fork,
+        Self::Recover,
+        Self::Grow,
+        Self::GrowAfterAbsence,
+        Self::Shrink,
+        Self::ShrinkWithTail,
+        Self::WipeFounder,
+    ];
 
     pub(crate) fn steps(self, plan: &Plan, random: &mut Random) -> Vec<Step> {
         let (voters, nodes) = (plan.voters, plan.nodes());
-        let mut script = Script { steps: vec![Step::AwaitRecords(0..voters)], random };
+        let mut script = Script::new(vec![Step::AwaitRecords(0..voters)], random);
         script.sleep(plan.quiet_at / 3);
         match self {
             Procedure::Add => (voters..nodes).for_each(|node| script.add(node)),
@@ -76,6 +119,21 @@ impl Procedure {
             }
             Procedure::Fork => script.fork(plan),
             Procedure::Recover => script.recover(plan),
+            Procedure::Grow => {
+                script.start(3..5, |_| 0..5);
+                script.steps.extend([Step::AwaitHealthy(3..5), Step::FindLeader]);
+                script.restart(0..3, 0..5);
+            }
+            Procedure::GrowAfterAbsence => script.grow_after_absence(plan),
+            Procedure::Shrink => {
+                script.stop_removed(plan);
+                script.restart(0..3, 0..3);
+            }
+            Procedure::ShrinkWithTail => {
+                script.stop_removed(plan);
+                script.steps.push(Step::FindLeader);
+            }
+            Procedure::WipeFounder => script.wipe_founder(plan),
         }
         script.steps
     }
@@ -83,20 +141,71 @@ impl Procedure {
 
 /// The documented steps after a failed edit from one voter to three.
 pub(crate) fn undo(plan: &Plan, random: &mut Random) -> Vec<Step> {
-    // The backup outlasts the requests that are in flight.
-    let backup = Step::Sleep(2 * plan.network.late_by + 2 * SECOND);
-    let steps = vec![Step::Stop(0..3), backup, Step::Format(1..3), Step::Start(0, 0..1)];
-    let mut script = Script { steps, random };
+    let steps = vec![Step::Stop(0..3), drain(plan), Step::Format(1..3), Step::Start(0, 0..1)];
+    let mut script = Script::new(steps, random);
     (1..3).for_each(|node| script.add(node));
     script.steps
+}
+
+/// The steps of a resize that depend on which of the first three nodes leads.
+pub(crate) fn around_leader(plan: &Plan, leader: usize, random: &mut Random) -> Vec<Step> {
+    let [first, second] = [1, 2].map(|n| (leader + n) % 3);
+    let election = Step::Sleep(random.below(election_time(plan)));
+    if plan.procedure() == Some(Procedure::Grow) {
+        let mut steps = vec![
+            Step::Partition(1 << leader | 1 << first),
+            Step::Write,
+            election,
+            Step::Partition(0),
+        ];
+        if random.percent(40) {
+            // The previous voter on the side of the added ones already has the new list.
+            let pause = Step::Sleep(random.below(3 * SECOND));
+            steps.splice(..0, [Step::Stop(second..second + 1), Step::Start(second, 0..5), pause]);
+        }
+        return steps;
+    }
+    vec![
+        Step::ShutDown(first),
+        Step::ShutDown(second),
+        Step::Write,
+        Step::Sleep(random.below(SECOND)),
+        Step::ShutDown(leader),
+        Step::Start(first, 0..3),
+        Step::Start(second, 0..3),
+        election,
+        Step::Start(leader, 0..3),
+    ]
+}
+
+/// A pause that outlasts the requests in flight.
+fn drain(plan: &Plan) -> Step {
+    Step::Sleep(2 * plan.network.late_by + 2 * SECOND)
+}
+
+/// Enough time to miss a leader and to hold a few elections.
+fn election_time(plan: &Plan) -> Micros {
+    micros(plan.timeouts.fetch * 2 + plan.timeouts.election * 4)
 }
 
 struct Script<'a> {
     steps: Vec<Step>,
     random: &'a mut Random,
+    /// Whether the leader is killed at each step of a rolling edit.
+    kills_leaders: bool,
 }
 
 impl Script<'_> {
+    fn new(steps: Vec<Step>, random: &mut Random) -> Script<'_> {
+        Script { steps, kills_leaders: random.percent(50), random }
+    }
+
+    fn kill_leader(&mut self) {
+        if self.kills_leaders {
+            self.steps.push(Step::KillLeader(self.random.pick(&[MS, 500 * MS, 3 * SECOND])));
+        }
+    }
+
     fn sleep(&mut self, max: Micros) {
         self.steps.push(Step::Sleep(self.random.below(max)));
     }
@@ -124,9 +233,11 @@ impl Script<'_> {
     }
 
     fn restart(&mut self, nodes: Range<usize>, voters: Range<usize>) {
+        self.kill_leader();
         for node in self.shuffled(nodes) {
             self.steps.extend([Step::Stop(node..node + 1), Step::Start(node, voters.clone())]);
             self.sleep(SECOND);
+            self.kill_leader();
         }
     }
 
@@ -139,7 +250,56 @@ impl Script<'_> {
 
     fn remove(&mut self, node: usize) {
         self.restart(0..node, 0..node);
-        self.steps.extend([Step::Stop(node..node + 1), Step::AwaitHealthy(0..node)]);
+        self.steps.push(Step::Stop(node..node + 1));
+        self.kill_leader();
+        self.steps.push(Step::AwaitHealthy(0..node));
+    }
+
+    fn grow_after_absence(&mut self, plan: &Plan) {
+        self.steps.extend([Step::Stop(2..3), Step::KillLeader(MS)]);
+        self.start(3..5, |_| 0..5);
+        self.steps.extend([Step::AwaitHealthy(3..5), Step::Stop(3..5)]);
+        self.steps.extend([Step::AwaitLag(3), Step::AwaitLag(4), Step::Stop(0..2)]);
+        self.start(2..5, |_| 0..5);
+        self.sleep(election_time(plan));
+        self.start(0..2, |_| 0..5);
+    }
+
+    /// After these steps, each of the three remaining voters has every committed record.
+    fn stop_removed(&mut self, plan: &Plan) {
+        self.steps.extend([Step::Stop(3..5), Step::AwaitLag(3), Step::AwaitLag(4), drain(plan)]);
+        self.steps.push(Step::AwaitHealthy(0..3));
+    }
+
+    fn wipe_founder(&mut self, plan: &Plan) {
+        let (all, others) = (0..plan.nodes(), 1..plan.nodes());
+        self.steps.extend(others.clone().map(|node| Step::Start(node, all.clone())));
+        self.steps.push(Step::AwaitVoters(all.clone()));
+        self.kill_leader();
+        self.sleep(3 * SECOND);
+        // The others are stopped, or cannot reach the founder.
+        let stopped = self.random.pick(&[1, 2, all.end, all.end]);
+        self.steps.extend([Step::Stop(0..stopped), Step::Partition(1), drain(plan)]);
+        self.steps.extend([
+            Step::WipeFounder,
+            Step::Start(0, all.clone()),
+            Step::AwaitVoters(0..1),
+        ]);
+        let epoch = self.random.pick(&[Ordering::Less, Ordering::Equal, Ordering::Greater]);
+        let end = self.random.pick(&[Ordering::Less, Ordering::Greater]);
+        self.steps.extend([Step::AdvanceFounder { epoch, end }, Step::Partition(0)]);
+        self.start(1..stopped, |_| all.clone());
+        self.sleep(election_time(plan));
+        // A restart clears the fault, but must not make a node follow the founder.
+        let node = 1 + self.random.index(others.len());
+        self.steps.extend([Step::Stop(node..node + 1), Step::Start(node, all.clone())]);
+        self.sleep(election_time(plan));
+
+        self.kills_leaders = false;
+        self.steps.extend([Step::Stop(0..1), drain(plan)]);
+        self.restart(others.clone(), all.clone());
+        self.steps.extend([Step::AwaitHealthy(others), drain(plan), Step::Format(0..1)]);
+        self.steps.extend([Step::Partition(0), Step::Start(0, all)]);
     }
 
     /// In half of the runs, the second node first copies records from the sole voter.

@@ -18,7 +18,7 @@ use quorate_driver::snapshot_worker::{SnapshotEvent, SnapshotJob, SnapshotWorker
 use quorate_rpc::create_snapshot::SnapshotWish;
 use quorate_rpc::server::{AnswerFormat, ServerContext};
 use quorate_rpc::stream::Mark;
-use quorate_storage::{StorageError, Store, StoreWrite};
+use quorate_storage::{Committed, CommittedFile, StorageError, Store, StoreWrite};
 
 use crate::clock::Micros;
 use crate::disk::SimFs;
@@ -54,6 +54,7 @@ pub(crate) struct Process<M> {
     pub(crate) queue: VecDeque<(WriteId, StoreWrite)>,
     pub(crate) is_committing: bool,
     pub(crate) store_failed: bool,
+    pub(crate) offsets: OffsetThread,
 
     pub(crate) reader: ColdReader<SimFs>,
     pub(crate) snapshots: SnapshotThread,
@@ -97,6 +98,32 @@ pub(crate) struct ApplyThread {
     pub(crate) stalled: Option<(Task, Instant)>,
     pub(crate) expects_bootstrap: bool,
     pub(crate) has_failed: bool,
+}
+
+/// The thread that stores the committed offset.
+pub(crate) struct OffsetThread {
+    file: CommittedFile<SimFs>,
+    /// The last offset that the driver has reported.
+    pub(crate) latest: Committed,
+    /// The offset whose write is scheduled.
+    pub(crate) writing: Option<Offset>,
+    pub(crate) stored: Offset,
+}
+
+impl OffsetThread {
+    pub(crate) fn new(file: CommittedFile<SimFs>) -> OffsetThread {
+        OffsetThread { file, latest: Committed::default(), writing: None, stored: Offset::ZERO }
+    }
+
+    /// Carries out the scheduled write. Returns false if it must be repeated.
+    pub(crate) fn write(&mut self) -> Result<bool, StorageError> {
+        let Some(offset) = self.writing.take() else { return Ok(true) };
+        match self.file.record(offset)? {
+            true => self.stored = offset,
+            false => self.writing = Some(self.latest.offset),
+        }
+        Ok(self.writing.is_none())
+    }
 }
 
 pub(crate) struct SnapshotThread {

@@ -38,6 +38,7 @@ mod removed_on_purpose;
 mod removed_while_away;
 mod repeated_fetches;
 mod replaced_voters;
+mod resize;
 mod restarted_followers;
 mod retired;
 mod returning_voter;
@@ -58,6 +59,7 @@ mod unaware_voter;
 mod uncommitted_limit;
 mod unequal_logs;
 mod voter_list;
+mod wiped_founder;
 mod without_its_leader;
 
 use std::time::Duration;
@@ -159,6 +161,8 @@ pub const ALL: &[Scenario] = &[
     voter_list::SCENARIO,
     retired::SCENARIO,
     spares::SCENARIO,
+    resize::SCENARIO,
+    wiped_founder::SCENARIO,
 ];
 
 /// Finds a scenario by name.

@@ -15,6 +15,7 @@ use quorate_core::repair::Loss;
 use quorate_core::voters::VoterSet;
 use quorate_core::{Endpoint, Instant, NodeId, Offset, ReplicaKey};
 use quorate_rpc::stream::Mark;
+use quorate_storage::Committed;
 
 /// A replica's inputs and outputs since its last start.
 #[derive(Clone, Debug, Default)]
@@ -48,6 +49,7 @@ impl Recording {
         recovered: &Recovered,
         loss: Option<Loss>,
         is_retired: bool,
+        committed: Committed,
     ) -> Recording {
         let lost = match loss {
             None => "",
@@ -57,7 +59,9 @@ impl Recording {
             Some(_) => " lost=records",
         };
         let retired = if is_retired { " retired" } else { "" };
-        let commands = vec![opening(config, recovered) + lost + retired];
+        let clean = if committed.is_exact { " clean-stop" } else { "" };
+        let committed = format!(" committed={}{clean}", committed.offset);
+        let commands = vec![opening(config, recovered) + lost + retired + &committed];
         Recording { steps: vec![Step { commands, ..Step::default() }] }
     }
 

@@ -94,6 +94,8 @@ impl Statistics {
             _ if name.starts_with("script:") => scenario == "start-scripts",
             _ if name.starts_with("reads:") => scenario == "reads",
             _ if name.starts_with("voter-list:") => scenario == "voter-list",
+            _ if name.starts_with("resize:") => scenario == "resize",
+            _ if name.starts_with("founder:") => scenario == "wiped-founder",
             _ if name.starts_with("retired:") => scenario == "retired",
             _ if name.starts_with(GUARD) => scenario == scenario_of_guard(&name[GUARD.len()..]),
             "default" => !name.starts_with("voters:") && !name.starts_with("lag:"),

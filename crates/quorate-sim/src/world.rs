@@ -8,6 +8,7 @@ mod faults;
 mod histories;
 mod members;
 mod network;
+mod offsets;
 mod operator;
 mod quiet;
 mod reads;
@@ -136,6 +137,8 @@ enum Happening {
     Commit { node: usize, boot: u64 },
     /// The driver hears of it.
     Stored { node: usize, boot: u64, through: WriteId },
+    /// A write of the committed offset ends.
+    StoreOffset { node: usize, boot: u64 },
     /// Storage is idle.
     Tidy { node: usize, boot: u64 },
     /// A disk read for a response ends.
@@ -171,6 +174,7 @@ impl Happening {
             Happening::Wake { node, .. }
             | Happening::Timer { node, .. }
             | Happening::Commit { node, .. }
+            | Happening::StoreOffset { node, .. }
             | Happening::Apply { node, .. }
             | Happening::Lane { node, .. }
             | Happening::Start { node } => Some(node),
@@ -212,6 +216,7 @@ pub(crate) enum Draw {
     Lane,
     Apply,
     Operator,
+    Offset,
 }
 
 impl<'a, W: Workload> World<'a, W> {
@@ -316,6 +321,7 @@ impl<'a, W: Workload> World<'a, W> {
             | Happening::Timer { node, boot }
             | Happening::Commit { node, boot }
             | Happening::Stored { node, boot, .. }
+            | Happening::StoreOffset { node, boot }
             | Happening::Tidy { node, boot }
             | Happening::Read { node, boot, .. }
             | Happening::Apply { node, boot }
@@ -328,6 +334,7 @@ impl<'a, W: Workload> World<'a, W> {
             Happening::Stored { node, through, .. } => {
                 self.receive(node, Inbound::Durable(through))
             }
+            Happening::StoreOffset { node, .. } => self.store_offset(node),
             Happening::Tidy { node, .. } => self.tidy(node),
             Happening::Read { node, read, took, .. } => self.read(node, read, took),
             Happening::Apply { node, .. } => self.apply(node),

@@ -241,7 +241,9 @@ impl Harness {
         let mut output = Output::default();
         // The content of `batches=` in a Fetch response, for one record of the log's last epoch.
         let epoch = replica.describe(now).log_end.epoch;
-        replica.load_last_batch(|at| Some(format!("batch {at}..{}@{epoch}", at.plus(1)).into()));
+        let batch = |at: quorate_core::Offset| format!("batch {at}..{}@{epoch}", at.plus(1)).into();
+        // A recording of the simulator has only the sizes of batches.
+        replica.load_last_batch(|at| (!self.is_by_hand).then(|| batch(at)));
         replica.handle(now, command, &mut output);
         self.take(output)?;
         self.print_results()

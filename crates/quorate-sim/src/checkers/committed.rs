@@ -24,6 +24,7 @@ pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
                 format!("n{} has another committed record at {}", node.id, log.log[last].base)
             })
         }
+        Event::IntegrityFault(fault) if facts.is_foreign(fault.leader) => Ok(()),
         Event::IntegrityFault(fault) => Err(format!("n{}: {fault}", node.id)),
         _ => Ok(()),
     }

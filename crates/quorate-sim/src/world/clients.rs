@@ -1,7 +1,7 @@
 //! Clients: they propose to whoever believes to lead, and keep account of what they are told.
 
 use bytes::Bytes;
-use quorate_driver::Outcome;
+use quorate_driver::{LeaderToken, Outcome};
 
 use super::World;
 use crate::clock::Micros;
@@ -27,6 +27,16 @@ impl<W: Workload> World<'_, W> {
             .collect();
         let pick = usize::try_from(pick / 16).unwrap_or(0);
         let (node, token) = tokens.get(pick.checked_rem(tokens.len())?)?.clone();
+        Some(self.propose_to(node, token, records, size))
+    }
+
+    pub(super) fn propose_to(
+        &mut self,
+        node: usize,
+        token: LeaderToken,
+        records: u64,
+        size: u64,
+    ) -> u64 {
         self.select_history_of(node);
         self.proposals += 1;
         let proposal = self.proposals;
@@ -42,7 +52,7 @@ impl<W: Workload> World<'_, W> {
         self.observe(&Seen::Proposed { proposal, values: &values });
         self.history.proposed.insert(proposal, self.now);
         self.receive(node, Inbound::Propose { proposal, token, values });
-        Some(proposal)
+        proposal
     }
 
     pub(super) fn tell_client(&mut self, node: usize, proposal: u64, outcome: &Outcome) {

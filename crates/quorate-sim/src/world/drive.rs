@@ -76,6 +76,7 @@ impl<W: Workload> World<'_, W> {
 
     /// Runs one turn of the driver.
     pub(super) fn wake(&mut self, node: usize) {
+        self.prevent_unsafe_election(node);
         let machine = &mut self.machines[node];
         let (boot, clock, paused_until) = (machine.boot, machine.clock, machine.paused_until);
         if paused_until > self.now {
@@ -219,6 +220,10 @@ impl<W: Workload> World<'_, W> {
         });
         let voters = process.driver.replica().voters();
         let is_observer = match &request {
+            // A follower compares its last committed batch.
+            Request::Fetch(fetch) if !fetch.replica.id.is_replica() && fetch.max_bytes == 1 => {
+                false
+            }
             Request::Fetch(fetch) => !voters.contains(&fetch.replica),
             Request::FetchSnapshot(fetch) => !voters.contains(&fetch.replica),
             _ => false,
@@ -259,7 +264,9 @@ impl<W: Workload> World<'_, W> {
         let writes = process.driver.actions().writes.drain(..);
         process.waiting.extend(writes.filter(|_| !process.store_failed));
         self.begin_commit(node, process);
+        self.dispatch_offset(node, process);
         for (to, id, request) in take(&mut process.driver.actions().requests) {
+            self.prevent_blind_fetch(node, process, &to, &request);
             self.ask(node, &to, id, &request, process.driver.uses_stream(to.id, id));
         }
         self.dispatch_responses(node, process);

@@ -186,6 +186,7 @@ impl<W: Workload> World<'_, W> {
             Action::Pause { lasts, .. } => {
                 let until = self.now + lasts;
                 self.machines[node].paused_until = until;
+                self.note_stall(node, until);
                 self.count(Count::Paused);
                 self.note(node, || format!("stands still for {lasts} us"));
             }
@@ -198,6 +199,7 @@ impl<W: Workload> World<'_, W> {
             }
             Action::StickDisk { lasts, .. } => {
                 self.machines[node].stuck_until = self.now + lasts;
+                self.note_stall(node, self.now + lasts);
                 self.note(node, || format!("its disk is stuck for {lasts} us"));
             }
             Action::FailDisk { operation, after, .. } => {
@@ -300,14 +302,18 @@ impl<W: Workload> World<'_, W> {
 
     /// Gives a stopped node a newly formatted disk. Returns what was durable on the old one.
     pub(super) fn replace_disk(&mut self, node: usize) -> Image {
+        self.replace_disk_with(node, VoterSet::default())
+    }
+
+    /// The same, with these initial voters.
+    pub(super) fn replace_disk_with(&mut self, node: usize, voters: VoterSet) -> Image {
         self.machines[node].past_disks += 1;
         let directory = directory_id(node, self.machines[node].past_disks);
-        let nobody = VoterSet::default();
         let fresh = machine::formatted(
             self.plan,
             node,
             directory,
-            &nobody,
+            &voters,
             &self.workload.bootstrap_records(),
         );
         self.machines[node].disk = fresh;
@@ -324,8 +330,9 @@ impl<W: Workload> World<'_, W> {
         facts.view = Image::default();
         facts.pending = VecDeque::new();
         facts.landed.clear();
+        facts.known.forget();
         if machine::is_recorded(self.plan, node, directory) {
-            facts.first_voters = nobody;
+            facts.first_voters = voters;
         }
         facts.high_watermark = Offset::ZERO;
         facts.role_epoch = Epoch(0);

@@ -1,16 +1,18 @@
-//! Two histories on one network, after a recovery or an unsafe edit of the voter list.
+//! Two histories on one network, after a recovery, an unsafe edit of the voter list or a format.
 //!
 //! Raft's invariants hold within each history, so each has its own facts and checkers. The world
 //! works with those of the node whose event it handles. To them, the other nodes are foreign.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::mem::swap;
 use std::ops::Range;
 
-use quorate_core::io::ElectionState;
-use quorate_core::message::{ControlRecord, KRaftVersion};
+use quorate_core::alarms::{Alarm, AlarmKind};
+use quorate_core::io::{Destination, ElectionState};
+use quorate_core::message::{ControlRecord, KRaftVersion, Request};
 use quorate_core::retired::{RECOVERY_EPOCH_MARGIN, RECOVERY_OFFSET_MARGIN};
-use quorate_core::{Epoch, Offset, OffsetAndEpoch};
+use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch};
 use quorate_driver::StateMachine;
 use quorate_rpc::records::control_out;
 use quorate_storage::mem_fs::MemFs;
@@ -20,10 +22,13 @@ use quorate_wire::batch::{encode_control, encode_data};
 
 use super::World;
 use crate::checkers::{self, Checker};
+use crate::clock::Micros;
 use crate::counters::Extra;
 use crate::disk::SimFs;
 use crate::facts::{Entry, Facts, Image};
 use crate::machine::{self, CLUSTER, data_dir, node_id};
+use crate::procedure::Procedure;
+use crate::process::Process;
 use crate::workload::Workload;
 
 /// The world's fields of the same names, for the history that is not selected.
@@ -57,7 +62,7 @@ impl<W: Workload> World<'_, W> {
     }
 
     /// Moves the nodes to a new history, and selects it. It begins with the committed records that
-    /// the first of them has. No process may be running.
+    /// the first of them has. None of them may be running.
     pub(super) fn fork(&mut self, nodes: Range<usize>) {
         let mut facts = self.facts.clone();
         let source = &self.facts.nodes[nodes.start].durable;
@@ -68,10 +73,94 @@ impl<W: Workload> World<'_, W> {
         for node in 0..self.machines.len() {
             self.facts.nodes[node].is_foreign = nodes.contains(&node);
             facts.nodes[node].is_foreign = !nodes.contains(&node);
+            facts.nodes[node].is_up = false;
         }
         let (checkers, due_states) = (checkers::all(), BTreeMap::new());
         self.other_history = Some(OtherHistory { facts, checkers, due_states });
         self.select_history_of(nodes.start);
+    }
+
+    /// Whether a dispute about an epoch's leader is between two histories. Nodes pass on the wiped
+    /// founder's claims, and its id may have led that epoch in either history.
+    pub(super) fn involves_other_history(&self, node: usize, peer: NodeId, what: &str) -> bool {
+        let election = self.facts.nodes[node].view.election.as_ref();
+        let names_founder = what.contains("node 1 ")
+            || node == 0
+            || election.is_some_and(|state| state.leader == Some(node_id(0)));
+        self.facts.is_foreign(peer) || self.has_wiped_founder() && names_founder
+    }
+
+    /// Cuts the wiped founder off before a node copies from a leader whose history it cannot tell
+    /// from its own: one of them lacks the batch to compare, and the offsets prove nothing.
+    /// `docs/protocol/committed-offset.md` states that limit.
+    pub(super) fn prevent_blind_fetch(
+        &mut self,
+        node: usize,
+        process: &Process<W::Machine>,
+        to: &Destination,
+        request: &Request,
+    ) {
+        let Some(other) = self.other_history.as_ref().filter(|_| self.has_wiped_founder()) else {
+            return;
+        };
+        let peer = &other.facts.nodes[machine::index_of(&to.endpoint)];
+        let end = process.driver.replica().known_committed().offset;
+        let lacks_batch =
+            self.facts.nodes[node].view.start >= end || peer.view.start.plus(1) >= end;
+        let can_copy = match request {
+            Request::Fetch(fetch) => fetch.offset >= end.max(peer.durable.start),
+            Request::FetchSnapshot(fetch) => fetch.snapshot.offset > end,
+            _ => false,
+        };
+        if !peer.is_foreign && lacks_batch && can_copy {
+            self.counters.hit_extra(Extra::Incomparable);
+            self.links.side = 1;
+        }
+    }
+
+    fn has_wiped_founder(&self) -> bool {
+        self.other_history.is_some() && self.plan.procedure() == Some(Procedure::WipeFounder)
+    }
+
+    /// Checks the alarms of a node that refuses its leader. Only another history may cause
+    /// `two-histories`, and that of a wiped founder must.
+    pub(super) fn check_fault(&mut self, node: usize, alarms: &[Alarm]) {
+        let alarm = alarms.iter().find(|alarm| alarm.kind == AlarmKind::TwoHistories);
+        match alarm {
+            Some(_) if self.other_history.is_some() => self.counters.hit_extra(Extra::TwoHistories),
+            Some(alarm) => self.fail("committed", format!("a false alarm: {}", alarm.message)),
+            None if self.has_wiped_founder() => self
+                .fail("separation", format!("n{} refuses its leader without the alarm", node + 1)),
+            None => {}
+        }
+    }
+
+    /// Notes in both histories that a node or its disk does not work until then.
+    pub(super) fn note_stall(&mut self, node: usize, until: Micros) {
+        let other = self.other_history.as_mut().map(|other| &mut other.facts);
+        for facts in other.into_iter().chain([&mut self.facts]) {
+            facts.nodes[node].known.stall(self.now, until);
+        }
+    }
+
+    /// Formats the stopped first node as the only voter of a new history.
+    pub(super) fn wipe_founder(&mut self) {
+        let voters = machine::voter_set(self.plan, 0..1, self.machines[0].past_disks + 1);
+        self.replace_disk_with(0, voters.clone());
+        self.fork(0..1);
+        self.facts.voters = voters;
+    }
+
+    /// Compares the founder's epoch and log end with the highest among the other nodes, and selects
+    /// the founder's history.
+    pub(super) fn compare_founder(&mut self) -> (Ordering, Ordering) {
+        self.select_surviving_history();
+        let others = self.facts.nodes[1..].iter().map(|node| &node.durable);
+        let epoch = others.clone().map(Image::election_epoch).max();
+        let end = others.map(Image::end).max();
+        self.select_history_of(0);
+        let founder = &self.facts.nodes[0].durable;
+        (Some(founder.election_epoch()).cmp(&epoch), Some(founder.end()).cmp(&end))
     }
 
     /// Installs a snapshot beyond the margins on new disks, as `quorate recover` does.

@@ -26,6 +26,8 @@ use crate::workload::Workload;
 pub(super) struct Links {
     nodes: usize,
     links: Vec<Link>,
+    /// The bit set of the nodes that a procedure has cut off from the others.
+    pub(super) side: u64,
 }
 
 /// What one node's messages to another go through.
@@ -48,7 +50,7 @@ pub(super) struct Link {
 
 impl Links {
     pub(super) fn new(nodes: usize) -> Links {
-        Links { nodes, links: (0..nodes * nodes).map(|_| Link::default()).collect() }
+        Links { nodes, links: (0..nodes * nodes).map(|_| Link::default()).collect(), side: 0 }
     }
 
     pub(super) fn of(&mut self, from: usize, to: usize) -> &mut Link {
@@ -57,6 +59,7 @@ impl Links {
 
     pub(super) fn is_cut(&self, from: usize, to: usize, now: Micros) -> bool {
         self.links[from * self.nodes + to].cut_until > now
+            || (self.side >> (from % 64) ^ self.side >> (to % 64)) & 1 == 1
     }
 
     pub(super) fn heal(&mut self) {

@@ -1,10 +1,12 @@
 //! Carries out a [`Procedure`] while the plan's faults go on.
 
+use std::cmp::Ordering;
 use std::collections::VecDeque;
 use std::ops::Range;
 
 use quorate_core::Offset;
 use quorate_core::alarms::AlarmKind;
+use quorate_core::io::Event;
 
 use super::{Draw, Happening, World};
 use crate::clock::{MS, Micros};
@@ -27,6 +29,8 @@ pub(super) struct Operator {
     lists: Vec<Option<Range<usize>>>,
     /// A node of the history that must work in the end.
     pub(super) survivor: usize,
+    /// Whether a node with all nodes in its list has been elected.
+    has_grown: bool,
 }
 
 impl Operator {
@@ -35,7 +39,15 @@ impl Operator {
         let mut random = keyed(seed, [Draw::Operator as u64, 0, 0, 0]);
         let steps = procedure.steps(plan, &mut random).into();
         let lists = (0..plan.nodes()).map(|node| (node < plan.voters).then_some(0..plan.voters));
-        Some(Operator { procedure, random, steps, since: 0, lists: lists.collect(), survivor: 0 })
+        Some(Operator {
+            procedure,
+            random,
+            steps,
+            since: 0,
+            lists: lists.collect(),
+            survivor: 0,
+            has_grown: false,
+        })
     }
 }
 
@@ -51,6 +63,7 @@ impl<W: Workload> World<'_, W> {
 
     pub(super) fn operate(&mut self) {
         self.after(POLL_INTERVAL, Happening::Operate);
+        self.replace_refusing_voters();
         while let Some(step) = self.operator().steps.front().cloned() {
             if !self.try_step(step.clone()) {
                 return;
@@ -59,13 +72,55 @@ impl<W: Workload> World<'_, W> {
             self.operator().steps.pop_front();
             self.operator().since = self.now;
         }
-        if matches!(self.operator().procedure, Procedure::AddMinority | Procedure::AddMajority) {
-            // A voter also keeps uncommitted records. The documented remedy is a new disk.
-            for node in 0..self.plan.voters {
-                if self.refuses_leader(node) {
-                    self.act(Action::Wipe { who: Target::Node(node), even_static: true, down: MS });
+    }
+
+    /// After a crash, or if the added voters are a majority, a voter also keeps uncommitted
+    /// records. The documented remedy is a new disk.
+    fn replace_refusing_voters(&mut self) {
+        use Procedure::*;
+        for node in 0..self.plan.voters {
+            let may_refuse = match self.operator().procedure {
+                AddMajority => true,
+                AddMinority | Grow | GrowAfterAbsence | Shrink | ShrinkWithTail => {
+                    !self.machines[node].stopped_cleanly
+                }
+                _ => false,
+            };
+            if may_refuse && self.operator().steps.is_empty() && self.refuses_leader(node) {
+                self.act(Action::Wipe { who: Target::Node(node), even_static: true, down: MS });
+            }
+        }
+    }
+
+    pub(super) fn watch_resize(&mut self, node: usize, event: &Event) {
+        let Some(operator) = &mut self.operator else { return };
+        let list = self.facts.nodes[node].first_voters.len();
+        match (operator.procedure, event) {
+            (Procedure::Grow, Event::Role { role: "leader", .. }) if list == 5 => {
+                operator.has_grown = true;
+                if operator.lists.contains(&Some(0..3)) {
+                    self.counters.hit_extra(Extra::LedMidResize);
                 }
             }
+            (Procedure::ShrinkWithTail, Event::Truncated { .. })
+                if list == 3 && self.machines[node].stopped_cleanly =>
+            {
+                self.counters.hit_extra(Extra::TailTruncated)
+            }
+            _ => {}
+        }
+    }
+
+    /// Keeps a rolling edit from three voters to five out of the sequence that needs joint
+    /// consensus: an election under the old list, after one under the new list. Such a candidate is
+    /// killed, and restarts with the new list.
+    pub(super) fn prevent_unsafe_election(&mut self, node: usize) {
+        let Some(operator) = self.operator.as_mut().filter(|it| it.has_grown) else { return };
+        let facts = &mut self.facts.nodes[node];
+        if facts.role == "candidate" && facts.first_voters.len() == 3 {
+            facts.first_voters = machine::voter_set(self.plan, 0..5, 0);
+            operator.lists[node] = operator.lists[node].take().map(|_| 0..5);
+            self.crash(node, false, None, MS);
         }
     }
 
@@ -78,6 +133,24 @@ impl<W: Workload> World<'_, W> {
                 nodes.clone().for_each(|node| self.stop(node));
                 return nodes.all(|node| self.machines[node].process.is_none());
             }
+            Step::ShutDown(node) => {
+                if self.operator().lists[node].take().is_some() {
+                    self.act(Action::Shutdown { who: Target::Node(node), down: MS });
+                }
+                return self.machines[node].process.is_none();
+            }
+            Step::KillLeader(down) => {
+                let Some(leader) = self.facts.leader() else { return false };
+                let power = self.operator().random.percent(50);
+                self.crash(leader, power, None, down);
+            }
+            Step::Partition(side) => self.links.side = side,
+            Step::FindLeader => {
+                let Some(leader) = self.facts.leader().filter(|it| *it < 3) else { return false };
+                let next = procedure::around_leader(self.plan, leader, &mut self.operator().random);
+                next.into_iter().rev().for_each(|step| self.operator().steps.insert(1, step));
+            }
+            Step::Write => _ = self.propose(1, 1, 10),
             Step::Start(node, voters) => {
                 self.select_history_of(node);
                 if !self.plan.is_dynamic {
@@ -94,6 +167,14 @@ impl<W: Workload> World<'_, W> {
                 return self.facts.nodes[nodes].iter().all(|node| node.durable.has(0, first));
             }
             Step::AwaitHealthy(mut nodes) => return nodes.all(|node| self.is_healthy(node)),
+            Step::AwaitVoters(nodes) => {
+                self.select_history_of(nodes.start);
+                nodes.clone().for_each(|node| self.add_if_removed(node));
+                return self.facts.nodes[nodes.clone()].iter().all(|node| {
+                    let voters = node.durable.voters_below(node.known.settled(self.now));
+                    voters.is_some_and(|voters| voters.len() == nodes.len())
+                });
+            }
             Step::AwaitLag(node) => {
                 self.propose(1, 1, 10);
                 let node = &self.facts.nodes[node];
@@ -110,6 +191,11 @@ impl<W: Workload> World<'_, W> {
                 self.operator().steps.extend(steps);
             }
             Step::Fork(nodes) => self.fork(nodes),
+            Step::WipeFounder => {
+                self.operator().survivor = 1;
+                self.wipe_founder();
+            }
+            Step::AdvanceFounder { epoch, end } => return self.advance_founder(epoch, end),
             Step::Format(nodes) => {
                 self.end_other_history();
                 nodes.for_each(|node| _ = self.replace_disk(node));
@@ -119,6 +205,40 @@ impl<W: Workload> World<'_, W> {
                 self.recover(voters, nodes);
             }
         }
+        true
+    }
+
+    /// Follows the alarm `removed-voter`. A node also raises it if a snapshot has replaced its
+    /// uncommitted addition, which it cannot tell from a removal.
+    fn add_if_removed(&mut self, node: usize) {
+        let view = self.facts.nodes[node].described.as_ref();
+        if view.is_some_and(|view| view.removed_at.is_some() && !view.is_voter) {
+            self.add_voter(node);
+        }
+    }
+
+    /// Returns whether the founder leads, and has come far enough.
+    fn advance_founder(&mut self, min_epoch: Ordering, min_end: Ordering) -> bool {
+        let (epoch, end) = self.compare_founder();
+        let process = self.machines[0].process.as_ref();
+        let Some(token) = process.and_then(|it| it.token.clone()) else { return false };
+        if epoch < min_epoch {
+            self.crash(0, false, None, MS);
+            return false;
+        }
+        if end < min_end {
+            let records = self.operator().random.within(1, 20);
+            self.propose_to(0, token, records, 10);
+            return false;
+        }
+        self.counters.hit_extra(match (epoch, end.is_lt()) {
+            (Ordering::Less, true) => Extra::LowerShorter,
+            (Ordering::Less, false) => Extra::LowerLonger,
+            (Ordering::Equal, true) => Extra::EqualShorter,
+            (Ordering::Equal, false) => Extra::EqualLonger,
+            (Ordering::Greater, true) => Extra::HigherShorter,
+            (Ordering::Greater, false) => Extra::HigherLonger,
+        });
         true
     }
 

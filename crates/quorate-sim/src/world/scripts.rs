@@ -56,6 +56,10 @@ impl<W: Workload> World<'_, W> {
         for path in files(&disk, |name| name.ends_with(".deleted")) {
             remove(&disk, &path);
         }
+        if is_first_switch {
+            remove(&disk, &log_dir().join("quorate-committed"));
+            self.facts.nodes[node].known.forget();
+        }
         let synced = data_dir().join(SYNCED_FILE);
         let found = self.machines[node].found_synced.take();
         let has_truncated =

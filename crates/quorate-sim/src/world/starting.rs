@@ -24,9 +24,10 @@ use crate::clock::{Clock, SECOND, instant};
 use crate::counters::{Count, Extra};
 use crate::disk::SimFs;
 use crate::facts::{Image, NodeFacts, Seen, as_stored};
+use crate::known::KnownCommits;
 use crate::machine::{self, CLUSTER, Machine, directory_id, log_dir, node_id};
 use crate::plan::Plan;
-use crate::process::{ApplyThread, Process, SnapshotThread, Watch};
+use crate::process::{ApplyThread, OffsetThread, Process, SnapshotThread, Watch};
 use crate::script::Recording;
 use crate::workload::Workload;
 
@@ -62,6 +63,7 @@ pub(super) fn machines<M>(plan: &Plan, bootstrap: &[Bytes]) -> (Vec<Machine<M>>,
             may_lose_votes: false,
             found_synced: None,
             is_starting: false,
+            stopped_cleanly: false,
         };
         facts.push(NodeFacts {
             id: node_id(index),
@@ -81,6 +83,7 @@ pub(super) fn machines<M>(plan: &Plan, bootstrap: &[Bytes]) -> (Vec<Machine<M>>,
             role: "down",
             role_epoch: Epoch(0),
             high_watermark: Offset::ZERO,
+            known: KnownCommits::default(),
             described: None,
         });
         machines.push(machine);
@@ -271,7 +274,9 @@ impl<W: Workload> World<'_, W> {
         };
         self.stepped = node;
         if self.trace.is_on {
-            let recording = Recording::of_start(&config, &recovered, loss, store.is_retired());
+            let committed = store.reader().committed_at_open();
+            let recording =
+                Recording::of_start(&config, &recovered, loss, store.is_retired(), committed);
             self.trace.recordings.insert(node, recording);
         }
         let mut config = DriverConfig::new(config);
@@ -306,6 +311,7 @@ impl<W: Workload> World<'_, W> {
             found: &found,
             loss,
             description: &description,
+            committed: driver.replica().known_committed().offset,
         });
         self.history.starts.push((self.now, node));
         let has_snapshot = !recovered.snapshots.is_empty();
@@ -335,6 +341,7 @@ impl<W: Workload> World<'_, W> {
             old_token: None,
             reader: ColdReader::new(store.reader(), store.snapshots()),
             snapshots: SnapshotThread::new(worker),
+            offsets: OffsetThread::new(store.committed_file()),
             store,
             waiting: Vec::new(),
             queue: VecDeque::new(),

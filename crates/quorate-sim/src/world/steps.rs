@@ -63,6 +63,9 @@ impl<W: Workload> World<'_, W> {
         self.digest.add(u64::try_from(description.log_end.offset.0).unwrap_or(0));
         self.digest.add(u64::try_from(description.epoch.0).unwrap_or(0));
         self.watch_own_epoch(node);
+        if description.integrity_fault.is_some() {
+            self.check_fault(node, &driver.replica().alarms(now));
+        }
         driver.replica().guards().for_each(|guard| self.counters.hit_guard(guard));
         let is_retention_due =
             now.since(watch.retention_at) >= self.tuning.limits.retention_interval;
@@ -154,6 +157,7 @@ impl<W: Workload> World<'_, W> {
         let old_role = self.facts.nodes[node].role;
         self.trace.tell(self.now, node, || What::Event(trace::event(event)));
         self.observe(&Seen::Event { node, event });
+        self.watch_resize(node, event);
         match event {
             Event::HighWatermark(at) => self.history.high_watermarks.push((self.now, node, *at)),
             Event::Role { role, epoch, reason } => {
@@ -179,7 +183,7 @@ impl<W: Workload> World<'_, W> {
             }
             // Two histories can each have a leader in one epoch.
             Event::Refused { peer: Some(peer), what }
-                if self.facts.is_foreign(*peer)
+                if self.involves_other_history(node, *peer, what)
                     && (what.contains(reasons::NAMED_AS_LEADER)
                         || what.contains(reasons::CLAIMS_TO_LEAD)) => {}
             Event::Refused { peer, what } => self.on_refused(node, *peer, what),

@@ -26,15 +26,20 @@ impl<W: Workload> World<'_, W> {
             return;
         }
         process.is_committing = true;
+        let wait = self.sync_time(Draw::Sync, node);
+        let boot = self.machines[node].boot;
+        self.after(wait, Happening::Commit { node, boot });
+    }
+
+    pub(super) fn sync_time(&mut self, draw: Draw, node: usize) -> Micros {
         let disk = &self.plan.disk;
-        let mut random = self.draw(Draw::Sync, node, self.events);
+        let mut random = self.draw(draw, node, self.events);
         let mut wait = random.within(disk.sync.0, disk.sync.1);
         if self.quiet.is_none() && random.per_mille(disk.slow) {
             wait += random.below(disk.slow_by);
             self.count(Count::SlowSync);
         }
-        let boot = self.machines[node].boot;
-        self.after(wait, Happening::Commit { node, boot });
+        wait
     }
 
     /// Does the writes that may share a sync: all at once, at the moment at which they are done.
@@ -156,8 +161,9 @@ impl<W: Workload> World<'_, W> {
                 Err(_) => process.store_failed = true,
             }
         }
-        // The directory is in good order nevertheless.
-        let _ = process.store.close();
+        let committed = process.offsets.latest;
+        let is_closed = !process.store_failed && process.store.close_at(committed).is_ok();
+        self.machines[node].stopped_cleanly = is_closed && committed.is_exact;
         self.count_disk_failures(node);
         self.reboot_if_aborted(node);
         self.crashed(node);
@@ -200,6 +206,7 @@ impl<W: Workload> World<'_, W> {
         let mut lane = None;
         let mut power = power;
         if let Some(mut process) = machine.process.take() {
+            machine.stopped_cleanly = false;
             if let Some(operations) = mid_write
                 && !process.store_failed
                 && machine.stuck_until <= self.now
@@ -222,6 +229,7 @@ impl<W: Workload> World<'_, W> {
                         .any(is_failure);
                     is_torn_snapshot = is_torn;
                 }
+                is_torn = is_torn || process.offsets.write().is_err();
             }
             // What is dropped with it must not tidy up the disk that stays.
             lane = Some(process.snapshots);

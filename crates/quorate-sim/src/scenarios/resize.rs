@@ -1,0 +1,34 @@
+//! A static quorum goes from three voters to five, or back, in one edit of the list.
+//!
+//! Without the rules of `docs/protocol/membership.md`, one previous voter helps the added voters to
+//! elect a second leader, and a former leader refuses to truncate its uncommitted records.
+
+use super::*;
+use crate::procedure::Procedure;
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "resize",
+    row: None,
+    about: "a running static quorum goes from three voters to five, or back, in one edit",
+    plan,
+    expect: nothing_more,
+};
+
+fn plan(random: &mut Random) -> Plan {
+    let (procedure, voters, added) = random.pick(&[
+        (Procedure::Grow, 3, 2),
+        (Procedure::Grow, 3, 2),
+        (Procedure::GrowAfterAbsence, 3, 2),
+        (Procedure::Shrink, 5, 0),
+        (Procedure::ShrinkWithTail, 5, 0),
+    ]);
+    let mut plan = default::drawn(random, voters, added, false);
+    if random.percent(40) {
+        plan.snapshots = Snapshots::drawn(random);
+    }
+    // The rules for such an edit need pre-votes, and a repair needs overlapping majorities.
+    plan.generations.fill(Generation::Newest);
+    plan.schedule.retain(|(_, action)| !matches!(action, Action::Rot { .. }));
+    plan.at(0, Action::procedure(procedure));
+    plan
+}
