@@ -10,7 +10,7 @@ use alloc::string::String;
 use bytes::Bytes;
 
 use crate::ids::{Offset, OffsetAndEpoch};
-use crate::message::{FetchOutcome, Received};
+use crate::message::{FetchOutcome, FetchResponse, Received};
 use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::Role;
@@ -134,16 +134,19 @@ impl Replica {
     pub(crate) fn compare_committed(
         &mut self,
         cx: &mut Context<'_>,
-        outcome: &FetchOutcome<Received>,
+        response: &FetchResponse<Received>,
     ) -> Handled {
         let Some(Comparison { record, batch }) = self.comparison() else { return Handled::BackOff };
-        let contradiction = match outcome {
+        let contradiction = match &response.outcome {
             FetchOutcome::Records(received) => match received.batches.first() {
                 Some(theirs) if (theirs.base..theirs.end).contains(record) => {
                     let differs = batch.as_ref().is_some_and(|ours| *ours != theirs.bytes);
                     differs.then(|| self.log.end_and_epoch())
                 }
-                None if received.rejected.is_none() => None,
+                // The leader's log ends just before the record. Any other empty response is retried.
+                None if response.high_watermark == Some(*record) => {
+                    Some(OffsetAndEpoch::new(*record, self.epoch))
+                }
                 _ => return Handled::BackOff,
             },
             // A higher offset is that of a snapshot which has replaced the record.
@@ -185,16 +188,18 @@ impl Replica {
         };
         Some(format!(
             "node {me} has committed records, below offset {}, that leader {leader} (epoch {}) \
-             does not have, so it keeps its log and does not follow. To keep the history of node \
+             does not have, so it keeps its log and does not follow. {}To keep the history of node \
              {me}, stop node {leader} and its followers, and then restart the nodes that refuse \
              it. To keep the history of node {leader}, stop the nodes that refuse it. Once the \
              kept side has a leader, move the directories of the stopped nodes aside, and start \
              them on new ones from {}",
             fault.high_watermark,
             fault.epoch,
+            term("First stop the brokers, which can set their partitions aside. ", ""),
             term(
                 format!(
-                    "{format}. For brokers, see two-histories in docs/operating/troubleshooting.md"
+                    "{format}. Before you start the brokers, see two-histories in \
+                     docs/operating/troubleshooting.md"
                 ),
                 "`Format::joining`".into()
             )

@@ -321,7 +321,8 @@ impl Replica {
             )),
             None if change.is_growth && is_blocked => Some(format!(
                 "{changed}, and the first leader under the new list needs a majority of the \
-                 previous voters, and must be one of them. Start all previous voters"
+                 previous voters, and must be one of them. Start all previous voters. If one is \
+                 gone for good and has never led under the new list, restore the previous list"
             )),
             None => None,
         }

@@ -84,7 +84,14 @@ impl<F: FileSystem> CommittedFile<F> {
     /// Returns the highest stored offset that matches the log or lies in the latest snapshot.
     pub(crate) fn read(&self, snapshot_end: Offset) -> Result<Committed, StorageError> {
         let content = match small_file::read(&self.fs, &self.path) {
-            Err(error @ StorageError::Io { .. }) => return Err(error),
+            Err(error @ StorageError::Io { .. }) => {
+                tracing::error!(
+                    path = %self.path.display(),
+                    "cannot read the stored committed offset; check the file's owner and the disk. \
+                     If you delete it, the node accepts the log of the next leader that it finds"
+                );
+                return Err(error);
+            }
             content => content.ok().flatten().unwrap_or_default(),
         };
         let matches = |(Committed { offset, .. }, batch): &(Committed, BatchId)| {

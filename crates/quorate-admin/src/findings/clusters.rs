@@ -68,7 +68,7 @@ pub(super) fn are_rivals(
 pub(super) fn two_histories(survey: &Survey) -> Option<Finding> {
     let (node, evidence) = two_leaders_of_an_epoch(survey).or_else(|| rivals(survey))?;
     let cause = format!("two leaders with one cluster id: {evidence}. {}", sides(survey));
-    let step = "Find out which side the brokers have used; it may be the one without a leader. \
+    let step = "Find out which side has your topics; it may be the one without a leader. \
                 Stop the other, and keep its directories: they may hold records that exist \
                 nowhere else";
     // A node that refuses its leader knows the steps for its side.

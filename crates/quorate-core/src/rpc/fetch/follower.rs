@@ -149,7 +149,7 @@ impl Replica {
             return Handled::BackOff;
         }
         if was_comparing {
-            return self.compare_committed(cx, &response.outcome);
+            return self.compare_committed(cx, &response);
         } else if role.comparison.is_some() {
             // This response has revealed the leader, whose records must wait for the comparison.
             return Handled::Done;
