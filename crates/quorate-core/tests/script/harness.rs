@@ -37,6 +37,7 @@ pub(crate) struct Harness {
     somebody: Option<NodeId>,
     /// Reads and a transfer whose results have not been printed yet.
     reads: Vec<(u64, ReadTicket)>,
+    unwatched_reads: Vec<(u64, ReadTicket)>,
     last_read: u64,
     is_transferring: bool,
     out: String,
@@ -107,6 +108,15 @@ impl Harness {
                 for alarm in self.replica()?.alarms(self.now) {
                     self.line(format!("alarm  {}: {}", alarm.kind.code(), alarm.message));
                 }
+            }
+            "leader" => {
+                let (epoch, leader) = self.replica()?.epoch_and_leader();
+                self.line(format!("leader {} epoch={epoch}", leader.map_or(-1, |id| id.0)));
+            }
+            "unwatch-reads" => self.unwatched_reads.append(&mut self.reads),
+            "watch-reads" => {
+                self.reads.append(&mut self.unwatched_reads);
+                self.print_results()?;
             }
             "committed" => {
                 let known = self.replica()?.known_committed();

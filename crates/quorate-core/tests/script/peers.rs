@@ -240,7 +240,7 @@ pub(crate) fn answer(
         "fetch" => {
             let high_watermark = words.value("hw")?.map(Offset);
             let outcome = fetch_outcome(words)?;
-            let log_start = Some(Offset(0));
+            let log_start = Some(Offset(words.value("log-start")?.unwrap_or(0)));
             Response::Fetch(FetchResponse { error, current, high_watermark, log_start, outcome })
         }
         "slice" => {
