@@ -40,6 +40,7 @@ pub(crate) const CASES: &[Confined] = &[
     ("partitions", network::partitions),
     ("addresses", network::wrong_addresses),
     ("loopback", network::advertised_loopback),
+    ("mistyped", network::mistyped_address),
     ("wildcards", network::wildcards),
     ("unknown-name", network::unknown_name),
     ("vanished-hosts", network::vanished_hosts),

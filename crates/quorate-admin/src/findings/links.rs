@@ -163,6 +163,7 @@ impl<'a> Links<'a> {
         findings.extend(blame(UnresolvableName, names, unresolved));
         findings.extend(self.with(DescribedLink::UNREACHABLE).filter_map(|edge| self.moved(edge)));
         findings.extend(self.edges.iter().filter_map(|edge| self.loopback(edge)));
+        findings.extend(self.with(DescribedLink::UNREACHABLE).filter_map(|it| self.mistyped(it)));
         let denied = self.with(DescribedLink::UNAUTHORIZED).collect();
         findings.extend(blame(AuthorizationFailed, denied, |edge| {
             let cause = format!("{} denies the requests of node {}", edge.target(), edge.from);
@@ -256,6 +257,23 @@ impl<'a> Links<'a> {
             );
             let setting = term("advertised.listeners", "advertised address");
             let step = format!("Correct that voter's {setting}, and restart it");
+            Finding::new(FindingKind::WrongAddress, to, &cause, &step)
+        })
+    }
+
+    /// Checks whether nobody reaches a running voter at its address, not even this client.
+    fn mistyped(&self, edge: &Edge) -> Option<Finding> {
+        let (to, address) = (edge.to, Endpoint::new(&edge.link.host, edge.link.port));
+        let voter = self.voters.iter().find(|voter| voter.voter_id == to)?;
+        let (at, _) = self.survey.views().find(|(_, view)| is_voter(view, voter))?;
+        let is_reached = self.with(DescribedLink::OK).any(|it| it.to == to && it.is_probe);
+        (edge.is_probe && !is_reached && *at != address && self.absent(voter).is_some()).then(|| {
+            let cause = format!("voter {to} runs at {at}, but nobody reaches it at {address}");
+            let step = format!(
+                "If it leads, transfer the leadership. Then correct its {}, or open that address \
+                 in the firewall",
+                term("advertised.listeners", "advertised address")
+            );
             Finding::new(FindingKind::WrongAddress, to, &cause, &step)
         })
     }

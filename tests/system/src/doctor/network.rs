@@ -85,20 +85,31 @@ pub(super) fn wrong_addresses(stage: &Stage) -> Result<()> {
 
 /// Voter 3 is recorded with the loopback address that it advertises, where the others find nothing.
 pub(super) fn advertised_loopback(stage: &Stage) -> Result<()> {
-    let mut cluster = start(stage.voters(3))?;
+    let texts = ["advertises the loopback address", "Correct that voter's advertised.listeners"];
+    unused_address(stage, "127.0.0.1", &texts)
+}
+
+/// The same with a host that only the resolver knows to be a loopback address.
+pub(super) fn mistyped_address(stage: &Stage) -> Result<()> {
+    unused_address(stage, "127.1", &["but nobody reaches it at 127.1:", "advertised.listeners"])
+}
+
+fn unused_address(stage: &Stage, host: &'static str, texts: &[&str]) -> Result<()> {
+    let builder = stage.builder();
+    let mut cluster = start(builder.controllers(vec![NodeSpec::quorate().host(host); 3]))?;
     let (recorded, real) = (cluster.node(3)?.endpoint(), format!("127.0.0.1:{}", free_port()?));
     let lines =
         format!("listeners=CONTROLLER://{real}\nadvertised.listeners=CONTROLLER://{recorded}");
-    restart(&mut cluster, 3, NodeSpec::quorate().properties(&lines))?;
-    let texts = ["advertises the loopback address", "Correct that voter's advertised.listeners"];
+    restart(&mut cluster, 3, NodeSpec::quorate().host(host).properties(&lines))?;
     let mut doctor = stage.doctor_at(&format!("{},{real}", cluster.bootstrap()));
-    doctor.names(&[("wrong-address", 3)], &texts).map(drop)
+    doctor.names(&[("wrong-address", 3)], texts).map(drop)
 }
 
 /// Every wildcard accepts IPv4, although the default of this network namespace says otherwise.
 pub(super) fn wildcards(stage: &Stage) -> Result<()> {
     let setting = Path::new("/proc/sys/net/ipv6/bindv6only");
     if !setting.exists() {
+        println!("skipped: this kernel has no IPv6");
         return Ok(());
     }
     std::fs::write(setting, "1")?;
