@@ -102,7 +102,7 @@ impl Replica {
             _ => return false,
         };
         let is_rejected = is_older || is_foreign;
-        if is_rejected {
+        if is_rejected && sender.id.is_replica() {
             // A retired sender that knows the new epoch must be listening at a new voter's address.
             let knows_epoch = match request {
                 Request::Vote(vote) => !is_old_epoch(vote.epoch),
@@ -224,6 +224,10 @@ impl Replica {
     pub(crate) fn on_rejected(&mut self, cx: &mut Context<'_>, from: NodeId, kind: RequestKind) {
         let is_voter = self.address_of(from).is_some_and(|at| self.has_committed_voter_at(&at));
         self.on_unreachable(cx, from, kind, Unreachable::TopLevel(REJECTION));
+        // A comparison is anonymous. The next Fetch tells the recovered quorum whom it rejects.
+        if kind == RequestKind::Fetch && self.comparison().is_some() {
+            return self.end_comparison();
+        }
         if self.log.end() == Offset::ZERO || self.retirement.is_retired || self.storage_failed {
             return;
         }

@@ -14,7 +14,7 @@ pub(super) fn add(
     leader: Option<&QuorumDescription>,
     findings: &mut Vec<Finding>,
 ) {
-    use FindingKind::{ReplacedDirectory, RetiredVoter};
+    use FindingKind::{IntegrityFault, ReplacedDirectory, RetiredVoter, TwoHistories};
     let Some(leader) = leader else { return };
     let (leader_id, epoch) = (leader.partition.leader_id, leader.partition.leader_epoch);
     let end = leader.voter(leader_id).map_or(0, |it| it.log_end_offset);
@@ -26,8 +26,8 @@ pub(super) fn add(
         }
         let id = view.node_id;
         findings.retain(|it| match it.kind {
-            RetiredVoter => it.node != id && it.node != leader_id,
-            ReplacedDirectory => it.node != id,
+            RetiredVoter | TwoHistories => it.node != id && it.node != leader_id,
+            ReplacedDirectory | IntegrityFault => it.node != id,
             _ => true,
         });
         let cause = format!(
