@@ -33,7 +33,7 @@ use crate::retired::REJECTION;
 use crate::role::Role;
 use crate::stream::Acknowledged;
 
-/// What a Fetch response can change: epoch, leader, log end, log generation, high watermark, and
+/// The state that a Fetch changes: epoch, leader, log end, log generation, high watermark, and
 /// whether a comparison is pending.
 type Progress = (Epoch, Option<NodeId>, Offset, u64, Option<Offset>, bool);
 

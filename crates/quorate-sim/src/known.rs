@@ -1,4 +1,4 @@
-//! What a node has known to be committed for so long that a restart must not forget it.
+//! The committed records that a node has known long enough to keep them across a restart.
 
 use std::collections::VecDeque;
 
