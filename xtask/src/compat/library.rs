@@ -33,10 +33,14 @@ pub(super) fn check(source: &Path) -> Result<String> {
     let new = build(&copy.source, source, "ledger/formats")?;
     // The exact codecs came with format 2. They refuse unknown fields, and keep every float.
     let is_lossy = !source.join("crates/quorate-driver/src/app/codec/exact.rs").exists();
+    // A cluster begins in the newest format of its release. Only format 1 is upgraded unasked.
+    let has_timers = source.join("crates/quorate-driver/src/app/clock.rs").exists();
+    let format = if has_timers { "3" } else { "2" };
     let work = move |stage: &Stage| {
         let run = |name| {
             let run = Run::start(name, &old.join(name), &stage.dir.join(name), &stage.binary);
-            run.and_then(|run| run.check(&old.join(name), &new.join(name), is_lossy)).context(name)
+            run.and_then(|run| run.check(&old.join(name), &new.join(name), is_lossy, format))
+                .context(name)
         };
         Ok(format!("{}; {}", run("kv")?, run("ledger")?))
     };
@@ -134,7 +138,7 @@ impl Run {
         Ok(Run { name, dir, quorate, layout, members, nodes, load, task: None })
     }
 
-    fn check(mut self, old: &Path, new: &Path, is_lossy: bool) -> Result<String> {
+    fn check(mut self, old: &Path, new: &Path, is_lossy: bool, format: &str) -> Result<String> {
         self.load().has_fee = is_lossy;
         let is_ledger = self.name == "ledger";
         if is_ledger {
@@ -160,7 +164,8 @@ impl Run {
             self.roll(old).context("the way back")?;
             self.roll(new).context("the second upgrade")?;
         }
-        let checked = if is_ledger { self.check_format_2(is_lossy)? } else { self.check_expiry()? };
+        let checked =
+            if is_ledger { self.check_format(format, is_lossy)? } else { self.check_expiry()? };
         let upgraded = self.load().replies.len();
         let restored = self.restore().context("the restore")?;
         self.nodes.drain(..).try_for_each(|node| node.end(End::Terminate).map(drop))?;
@@ -195,20 +200,18 @@ impl Run {
     }
 
     /// Only a lossy baseline alters floats, and it must have done so.
-    fn check_format_2(&mut self, is_lossy: bool) -> Result<String> {
+    fn check_format(&mut self, format: &str, is_lossy: bool) -> Result<String> {
         for index in 0..self.nodes.len() {
-            wait_for(
-                "format 2",
-                TIMEOUT,
-                || Ok((self.ask(index, "FORMAT")? == "2").then_some(())),
-            )?;
+            wait_for(&format!("format {format}"), TIMEOUT, || {
+                Ok((self.ask(index, "FORMAT")? == format).then_some(()))
+            })?;
         }
         let before = field(&self.ask(0, "GET n")?, 1)?;
         self.wait_for_commands()?;
         let after = field(&self.ask(0, "GET n")?, 1)?;
         let is_expected = (before > 0) == is_lossy && after == before;
         ensure!(is_expected, "{before} floats were inexact, and then {after}");
-        Ok(format!(" to format 2 ({before} with inexact floats)"))
+        Ok(format!(" with format {format} ({before} with inexact floats)"))
     }
 
     /// Returns the number of restored commands.
