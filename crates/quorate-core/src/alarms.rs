@@ -176,6 +176,16 @@ kinds! {
     MissingPoolMember = "missing-pool-member",
     /// No spare could replace a voter.
     NoFitSpare = "no-fit-spare",
+    /// A voter keeps dropping out, or stays behind.
+    LaggingVoter = "lagging-voter",
+    /// A broker sends heartbeats, but does not apply the metadata log.
+    StalledBroker = "stalled-broker",
+    /// Running followers keep up with every partition leader but one.
+    IsolatedLeader = "isolated-leader",
+    /// A running broker has lost a log directory.
+    FailedDirectory = "failed-directory",
+    /// A broker's replicas stay out of sync, or keep falling out of sync.
+    UnderReplicated = "under-replicated",
 }
 
 /// Recent incidents, each with its expiry time and message.

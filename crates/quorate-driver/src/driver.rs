@@ -13,6 +13,7 @@
 
 mod actions;
 mod alarms;
+mod attendance;
 #[cfg(test)]
 mod divergence_tests;
 mod download;
@@ -60,6 +61,7 @@ use quorate_storage::{LogReader, StorageError};
 
 pub use self::actions::{Actions, Replies, Step};
 use self::alarms::Alarms;
+use self::attendance::Attendance;
 use self::extension::Calls;
 use self::handover::Handover;
 use self::healing::HealthState;
@@ -211,12 +213,13 @@ impl<R: Replies> Driver<R> {
         let now = Instant::default();
         let election = recovered.election.as_ref();
         let leader = election.and_then(|state| Some((state.epoch, state.leader?)));
-        let alarms = Alarms::new(leader, formatted_ms, wall_ms);
         let log = Log::new(recovered.log_end, limits.tail_bytes);
         let latest = recovered.snapshots.last().map(|snapshot| snapshot.id);
         let (calls, handover) = (Calls::new(&core), Handover::new(core.shutdown_timeout));
         let lag = Lag::new(&core, limits.apply_lag);
         let spares = voter_policy.map(|policy| Spares::new(policy, &core));
+        let attendance = Attendance::new(&core, spares.as_deref().map(Spares::delay));
+        let alarms = Alarms::new(leader, formatted_ms, wall_ms, attendance);
         let mut output = Output::default();
         let stored = Stored { is_retired, committed: Some(reader.committed_at_open()) };
         let replica = Replica::start_guarded(core, recovered, loss, stored, now, &mut output)?;
@@ -433,7 +436,7 @@ impl<R: Replies> Driver<R> {
             self.on_event(now, event);
         }
         self.output.events = events;
-        self.alarms.check(now, &self.replica, &mut self.snapshots);
+        self.alarms.check(now, &mut self.replica, &mut self.snapshots);
         self.recorder.observe(now, &self.replica, self.committed);
         self.run_snapshot_timers(now);
         self.store_committed(now);

@@ -10,6 +10,7 @@ use quorate_core::{Epoch, Instant, NodeId, Offset, RateLimit, Replica};
 use quorate_storage::StoreWrite;
 
 use super::Replies;
+use super::attendance::Attendance;
 use super::logging::TARGET;
 use super::snapshots::SnapshotState;
 use super::spares::PoolStatus;
@@ -27,8 +28,6 @@ const FIRST_FETCH: Duration = Duration::from_secs(60);
 const SNAPSHOT_STALL: Duration = Duration::from_secs(60);
 const SNAPSHOT_STALLED: &str = "the snapshot has made no progress for a minute, because the code \
                                 that produces it or the disk is blocked";
-/// The silence of a voter, beyond the fetch timeout, that raises an alarm. A restart takes less.
-const VOTER_DOWN: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(super) struct Alarms {
@@ -46,8 +45,7 @@ pub(super) struct Alarms {
     /// The reason why the last snapshot failed, unless a later one succeeded.
     snapshot_error: Option<String>,
     is_snapshot_stalled: bool,
-    /// The time since which each voter has been silent, while this replica leads.
-    silent_since: BTreeMap<NodeId, Instant>,
+    pub(super) attendance: Attendance,
     /// The message of the alarm `two-histories`.
     pub(super) rival: Option<String>,
     /// The message of the alarm `state-diverged`.
@@ -60,9 +58,15 @@ impl Alarms {
         stored_leader: Option<(Epoch, NodeId)>,
         formatted_ms: Option<i64>,
         started_ms: i64,
+        attendance: Attendance,
     ) -> Alarms {
         let new_since_ms = formatted_ms.map(|ms| ms.max(started_ms.saturating_sub(FIRST_START_MS)));
-        Alarms { leaders: stored_leader.into_iter().collect(), new_since_ms, ..Alarms::default() }
+        Alarms {
+            leaders: stored_leader.into_iter().collect(),
+            new_since_ms,
+            attendance,
+            ..Alarms::default()
+        }
     }
 
     /// Returns the replica's alarms, except for a harmless vote with an empty log.
@@ -92,14 +96,7 @@ impl Alarms {
             (AlarmKind::StateDiverged, self.divergence.clone()),
         ];
         alarms.extend(own.into_iter().filter_map(|(kind, it)| Some(Alarm::new(kind, node, it?))));
-        for (voter, _) in self.silent_since.iter().filter(|(_, at)| now.since(**at) >= VOTER_DOWN) {
-            let message = format!(
-                "voter {voter} has acknowledged nothing to leader {node} for over {} s. Start node \
-                 {voter}, or read its log",
-                VOTER_DOWN.as_secs()
-            );
-            alarms.push(Alarm::new(AlarmKind::VoterDown, *voter, message));
-        }
+        self.attendance.add_alarms(now, node, &mut alarms);
         alarms
     }
 
@@ -125,7 +122,7 @@ impl Alarms {
     pub(super) fn check(
         &mut self,
         now: Instant,
-        replica: &Replica,
+        replica: &mut Replica,
         snapshots: &mut SnapshotState<impl Replies>,
     ) {
         if now < self.next_check {
@@ -133,10 +130,8 @@ impl Alarms {
         }
         self.next_check = now + CHECK_INTERVAL;
         self.is_snapshot_stalled = snapshots.requests.stalled_for(now) >= SNAPSHOT_STALL;
-        let mut silent = replica.silent_voters(now);
-        silent.retain(|id| snapshots.served.downloaders(now).all(|(key, _)| key.id != *id));
-        let since = |id| (id, self.silent_since.get(&id).copied().unwrap_or(now));
-        self.silent_since = silent.into_iter().map(since).collect();
+        let is_downloading = |id| snapshots.served.downloaders(now).any(|(key, _)| key.id == id);
+        self.attendance.observe(now, replica.describe_quorum(now).as_ref(), is_downloading);
         if replica.log_end() == Offset::ZERO
             && replica.alarms(now).iter().any(|alarm| alarm.kind == AlarmKind::EmptyLogVote)
         {
@@ -188,17 +183,9 @@ impl Alarms {
 #[cfg(test)]
 mod tests {
     use quorate_core::OffsetAndEpoch;
-    use quorate_core::config::{Config, Recovered};
-    use quorate_core::io::{Input, Message, Output};
-    use quorate_core::message::{
-        CurrentLeader, ErrorCode, KRaftVersion, Request, Response, VoteResponse,
-    };
-    use quorate_core::voters::{Voter, VoterSet};
-    use quorate_core::{Endpoint, ListenerName};
 
     use super::*;
-    use crate::driver::fixture::{NoClients, observer};
-    use crate::{Limits, random_directory_id};
+    use crate::driver::fixture::observer;
 
     fn at(seconds: u64) -> Instant {
         Instant::from_start(Duration::from_secs(seconds))
@@ -219,54 +206,5 @@ mod tests {
         assert_eq!([59, 60].map(&mut is_failing), [false, true]);
         records.next();
         assert_eq!([70, 129, 130].map(is_failing), [false, false, true]);
-    }
-
-    /// Returns node 1 as the leader of two voters. Node 2 has not fetched.
-    fn leader(now: Instant) -> Replica {
-        let [mut config, other] = [1, 2].map(|id| {
-            let name = ListenerName::new("C");
-            let mut config = Config::new(NodeId(id), random_directory_id().unwrap(), name.clone());
-            config.endpoints.insert(name, Endpoint::new(&format!("host-{id}"), 9093));
-            config
-        });
-        let voter = |it: &Config| Voter {
-            directory: None,
-            endpoints: it.endpoints.clone(),
-            kraft_versions: KRaftVersion::SUPPORTED,
-        };
-        config.static_voters =
-            VoterSet::new([&config, &other].map(|it| (it.node, voter(it)))).unwrap();
-        let output = &mut Output::default();
-        let mut replica = Replica::start(config, Recovered::default(), at(0), output).unwrap();
-        while replica.leading_epoch().is_none() {
-            if let Some((through, _)) = std::mem::take(&mut output.writes).pop() {
-                replica.step(now, Input::Durable { through }, output);
-            }
-            replica.step(now, Input::Tick, output);
-            let Some(Message::Request { id, request: Request::Vote(vote), .. }) =
-                output.messages.pop()
-            else {
-                panic!("no request for a vote")
-            };
-            let current = CurrentLeader { epoch: vote.epoch, leader: None, endpoint: None };
-            let response =
-                Ok(Response::Vote(VoteResponse { error: ErrorCode::NONE, current, granted: true }));
-            replica.step(now, Input::Response { id, response }, output);
-        }
-        replica
-    }
-
-    #[test]
-    fn a_leader_raises_an_alarm_about_a_voter_that_stays_silent() {
-        let (mut replica, mut alarms) = (leader(at(100)), Alarms::default());
-        let mut snapshots = SnapshotState::<NoClients>::new(Limits::default(), at(0));
-        let mut down = |seconds, replica: &Replica| {
-            alarms.check(at(seconds), replica, &mut snapshots);
-            let alarms = alarms.active(at(seconds), replica);
-            alarms.iter().find(|it| it.kind == AlarmKind::VoterDown).map(|it| it.node.0)
-        };
-        assert_eq!([100, 129, 130].map(|at| down(at, &replica)), [None, None, Some(2)]);
-        replica.step(at(131), Input::Resign { epoch: Epoch(1) }, &mut Output::default());
-        assert_eq!(down(131, &replica), None);
     }
 }

@@ -37,6 +37,9 @@ impl<R: Replies> Driver<R> {
         if let Some(spares) = &mut self.spares {
             spares.on_request(now, &request);
         }
+        if let (Request::Fetch(fetch), false) = (&request, is_observer) {
+            self.alarms.attendance.on_fetch(now, fetch);
+        }
         let is_catching_up = self.track_fetcher(now, &request);
         let mark = R::mark(&reply).filter(|mark| self.limits.pipelining || *mark != Mark::Offer);
         if mark != Some(Mark::Acknowledgement) {

@@ -1,4 +1,4 @@
-//! The leader replaces dead voters with *spares*: the observers in a configured pool.
+//! The leader replaces dead and failing voters with *spares*: the observers in a configured pool.
 //!
 //! It sends its own replica the requests that an operator would send, so the rules for voter
 //! changes apply unchanged. It never sets a reassignment target, which has no author and no
@@ -125,6 +125,10 @@ impl Spares {
             optimize_at: Instant::default(),
             backoff: 0,
         })
+    }
+
+    pub(super) fn delay(&self) -> std::time::Duration {
+        self.timing.delay
     }
 
     /// Fetches normally wake the leader well before this time.
@@ -268,9 +272,10 @@ impl<R: Replies> Driver<R> {
             member.set_alias(now, advertised.filter(|it| Some(*it) != policy.members.get(&id)));
             member.would_hand_back = is_voter && self.replica.would_hand_back(id);
         }
-        let members = term.members.iter_mut();
-        let nodes: Vec<_> =
-            members.map(|(id, it)| it.assess(now, *id, quorum, *fingerprint, *timing)).collect();
+        let (members, attendance) = (term.members.iter_mut(), &self.alarms.attendance);
+        let nodes: Vec<_> = members
+            .map(|(id, it)| it.assess(now, *id, quorum, attendance, *fingerprint, *timing))
+            .collect();
         let best = nodes.iter().filter(|it| it.voter.is_none()).map(|it| it.fitness).max();
         if best != Some(Fitness::Unfit) {
             term.had_spare_at = now;

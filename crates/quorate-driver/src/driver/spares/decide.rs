@@ -29,12 +29,22 @@ pub(super) enum Fitness {
     Steady,
 }
 
+/// Whether a voter has restarted, fallen silent or fallen behind since it last kept up for a while.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Dropouts {
+    None,
+    Recent,
+    /// They have gone on for the delay.
+    Lasting,
+}
+
 /// A voter or a member of the pool.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Node {
     pub(super) id: NodeId,
     pub(super) voter: Option<Voter>,
     pub(super) fitness: Fitness,
+    pub(super) dropouts: Dropouts,
     /// It has another policy, or is a voter that has not reported its policy.
     pub(super) may_disagree: bool,
 }
@@ -105,6 +115,10 @@ fn wait(reason: String) -> Option<(Step, String)> {
 }
 
 impl Node {
+    fn is_reliable(&self) -> bool {
+        self.voter == Some(Voter::CaughtUp) && self.dropouts == Dropouts::None
+    }
+
     fn is_alive(&self) -> bool {
         matches!(self.voter, Some(Voter::CaughtUp | Voter::Behind))
     }
@@ -152,12 +166,20 @@ impl Quorum<'_> {
     fn replace_dead(&self, is_disputed: bool) -> Option<(Step, String)> {
         let find = |state| self.voters().find(|it| it.voter == Some(state)).map(|it| it.id);
         let replaced = find(Voter::DiskReplaced);
-        let id = replaced.or_else(|| find(Voter::Dead))?;
-        let reason = match replaced {
-            Some(_) => format!("voter {id} has a new disk"),
-            None => format!("voter {id} has been silent for too long"),
-        };
         let size = self.voters().count();
+        let (id, reason) = match (replaced, find(Voter::Dead)) {
+            (Some(id), _) => (id, format!("voter {id} has a new disk")),
+            (None, Some(id)) => (id, format!("voter {id} has been silent for too long")),
+            (None, None) => {
+                let id = self.voters().find(|it| it.dropouts == Dropouts::Lasting)?.id;
+                let reason = format!("voter {id} keeps dropping out");
+                // Otherwise the load or the leader may be the cause, and a swap could stop the quorum.
+                if self.voters().filter(|it| it.is_reliable()).count() <= size / 2 {
+                    return wait(format!("{reason}, but no majority of the voters does better"));
+                }
+                (id, reason)
+            }
+        };
         // While the count is disputed, a swap returns to the odd size at which it began.
         let is_surplus =
             if is_disputed { size.is_multiple_of(2) } else { size > self.policy.count };
@@ -196,7 +218,16 @@ impl Quorum<'_> {
             });
             return Some((Step::Remove(worst?.id), wrong_size()));
         }
-        self.improve_zones()
+        if let Some(Node { id, .. }) = self.voters().find(|it| !it.is_reliable()) {
+            return wait(format!("voter {id} has dropped out, and is replaced if that goes on"));
+        }
+        self.improve_zones().or_else(|| {
+            let id = self.voters().find(|it| !self.policy.members.contains_key(&it.id))?.id;
+            wait(format!(
+                "voter {id} is not in the pool, but keeps its vote until it fails or `quorate \
+                 quorum reassign` moves it"
+            ))
+        })
     }
 
     fn improve_zones(&self) -> Option<(Step, String)> {
@@ -247,7 +278,7 @@ mod tests {
         let nodes = ids().zip(nodes.chars()).map(|(id, letter)| {
             let (voter, fitness) = match letter {
                 'V' => (Some(Voter::CaughtUp), Fitness::Steady),
-                'U' => (Some(Voter::CaughtUp), Fitness::Unfit),
+                'U' | 'F' | 'W' => (Some(Voter::CaughtUp), Fitness::Unfit),
                 'B' => (Some(Voter::Behind), Fitness::Unfit),
                 'S' => (Some(Voter::Silent), Fitness::Unfit),
                 'D' => (Some(Voter::Dead), Fitness::Unfit),
@@ -256,7 +287,12 @@ mod tests {
                 'f' => (None, Fitness::Fit),
                 _ => (None, Fitness::Unfit),
             };
-            Node { id, voter, fitness, may_disagree: false }
+            let dropouts = match letter {
+                'F' => Dropouts::Lasting,
+                'W' => Dropouts::Recent,
+                _ => Dropouts::None,
+            };
+            Node { id, voter, fitness, dropouts, may_disagree: false }
         });
         let mut view = View {
             leader: NodeId(1),
@@ -278,6 +314,8 @@ mod tests {
             ("VVDff", "", Add(NodeId(4)), true),
             ("VDVff", "abcab", Add(NodeId(5)), true),
             ("VVDVf", "", Remove(NodeId(3)), true),
+            ("VVFff", "", Add(NodeId(4)), true),
+            ("VFVVf", "", Remove(NodeId(2)), true),
             ("VVRfu", "", Add(NodeId(4)), true),
             ("VVRuu", "", RemoveDisk(NodeId(3)), true),
             ("VVuuf", "", Add(NodeId(5)), false),
@@ -310,6 +348,9 @@ mod tests {
             ["VVSss", "VVBss", "VVDuu", "VSDss", "VBDss", "VVuuuR", "VVSVs", "VVfVs", "VBsVs"]
         {
             assert_eq!(step(nodes, "abcab", |_| {}), Some(Step::Wait), "{nodes}");
+        }
+        for nodes in ["VVWss", "VFFss", "VFWss", "VFSss", "VVFuu", "VVsssV"] {
+            assert_eq!(step(nodes, "", |_| {}), Some(Step::Wait), "{nodes}");
         }
         assert_eq!(step("VVsVs", "abcab", |it| it.may_optimize = false), Some(Step::Wait));
         for zones in ["", "Lbcab", "ababb"] {

@@ -7,7 +7,8 @@ use quorate_core::message::{QuorumDescription, Unreachable};
 use quorate_core::{DirectoryId, Endpoint, Instant, NodeId, Offset, ReplicaKey};
 use quorate_rpc::extension::ExtensionResponse;
 
-use super::decide::{Fitness, Node, Voter};
+use super::decide::{Dropouts, Fitness, Node, Voter};
+use crate::driver::attendance::Attendance;
 
 const MIN_WINDOW: Duration = Duration::from_millis(100);
 const MAX_PROBATION: Duration = Duration::from_secs(10);
@@ -16,7 +17,7 @@ const MAX_PROBATION: Duration = Duration::from_secs(10);
 pub(super) struct Timing {
     /// The time within which a healthy replica fetches, and catches up.
     pub(super) window: Duration,
-    /// The silence after which a voter is replaced.
+    /// The time of silence, or of repeated dropouts, after which a voter is replaced.
     pub(super) delay: Duration,
     /// The time for which a node must pass every check to be fit.
     pub(super) probation: Duration,
@@ -169,6 +170,7 @@ impl Member {
         now: Instant,
         id: NodeId,
         quorum: &QuorumDescription,
+        attendance: &Attendance,
         policy: i64,
         timing: Timing,
     ) -> Node {
@@ -215,7 +217,18 @@ impl Member {
             false if is_dead => Voter::Dead,
             false => Voter::Silent,
         });
+        let dropouts = match attendance.has_dropped_out(id) {
+            false => Dropouts::None,
+            true if attendance.failing_for(id) > timing.delay && !is_repairing => Dropouts::Lasting,
+            true => Dropouts::Recent,
+        };
         let differs = self.policy.map_or(entry.is_some(), |it| it != 0 && it != policy);
-        Node { id, voter, fitness, may_disagree: differs && !is_dead && id != quorum.leader }
+        Node {
+            id,
+            voter,
+            fitness,
+            dropouts,
+            may_disagree: differs && !is_dead && id != quorum.leader,
+        }
     }
 }
