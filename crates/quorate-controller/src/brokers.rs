@@ -8,7 +8,9 @@ mod demotion;
 mod detector;
 mod evidence;
 mod heartbeat;
+mod impaired;
 mod offsets;
+mod progress;
 mod registration;
 mod removal;
 mod sessions;
@@ -29,6 +31,8 @@ pub(crate) use self::demotion::is_demoted;
 use self::detector::Detector;
 pub use self::evidence::{EarlyFencing, Evidence};
 pub(crate) use self::heartbeat::heartbeat;
+pub(crate) use self::impaired::Impairment;
+use self::impaired::Impairments;
 use self::offsets::Offsets;
 pub(crate) use self::registration::{register, unregister};
 use self::removal::FenceReason;
@@ -45,6 +49,7 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 pub(crate) struct Brokers {
     sessions: Sessions,
     detector: Detector,
+    impairments: Impairments,
     /// The time at which this controller became active.
     since: Instant,
     /// The epoch in which each broker last got permission to shut down, and the time.
@@ -77,6 +82,7 @@ impl Brokers {
         let mut brokers = Brokers {
             sessions: Sessions::new(turn),
             detector: Detector::new(turn),
+            impairments: Impairments::default(),
             since: turn.now(),
             stopped: BTreeMap::new(),
             offsets: Offsets::new(turn.next_offset()),
@@ -90,6 +96,7 @@ impl Brokers {
             rejections: RateLimit::default(),
         };
         brokers.inherit_waits(turn);
+        brokers.inherit_stalls(turn);
         brokers
     }
 
@@ -145,6 +152,7 @@ impl Brokers {
             }
         }
         self.detector.check(turn, &self.sessions, &mut self.removals);
+        self.check_isolated(turn);
         let is_due = |&work: &Work| self.due(work).is_some_and(|due| due <= now);
         let Some(index) = self.rotation.iter().position(is_due) else { return };
         let work = self.rotation[index];
@@ -222,6 +230,7 @@ impl Brokers {
 
     fn end_session(&mut self, broker: i32) {
         self.sessions.end(broker);
+        self.impairments.progress.remove(&broker);
         self.detector.on_session_ended(broker);
     }
 

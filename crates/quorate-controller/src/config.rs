@@ -60,6 +60,10 @@ pub struct ControllerConfig {
     /// that was below its minimum. Brokers drop it within 1.5 times `replica.lag.time.max.ms`.
     #[doc(hidden)]
     pub catch_up_time: Duration,
+    /// The brokers' `replica.lag.time.max.ms`, as far as the controller's own file tells.
+    pub(crate) replica_lag: Duration,
+    /// `quorate.broker.impaired.failover.enable`.
+    pub(crate) impaired_failover: bool,
     /// The properties as text. The values of sensitive keys are empty.
     pub(crate) properties: BTreeMap<String, String>,
     pub(crate) security: SecurityConfig,
@@ -102,6 +106,16 @@ const SETTERS: &[(&str, Setter)] = &[
         // A healthy broker is silent for up to 500 ms between its Fetch requests.
         let timeout = (parse_int(text) != Some(0)).then(|| millis(text, 1000)).transpose();
         config.early_fencing.silence_timeout = timeout.map_err(|reason| reason + ", or 0")?;
+        Ok(())
+    }),
+    ("quorate.broker.impaired.failover.enable", |config, text| {
+        boolean(text).map(|value| config.impaired_failover = value)
+    }),
+    ("replica.lag.time.max.ms", |config, text| {
+        // Kafka accepts any long.
+        let ms: i64 = text.trim().parse().map_err(|_| "expected a number")?;
+        config.replica_lag = Duration::from_millis(ms.clamp(1, i32::MAX.into()).unsigned_abs());
+        config.catch_up_time = config.replica_lag * 3 / 2;
         Ok(())
     }),
     ("quorate.broker.heal.after.ms", |config, text| {
@@ -168,6 +182,8 @@ impl ControllerConfig {
             step_partitions: 1000,
             atomic_partitions: crate::turn::MAX_BATCH_RECORDS - 1,
             catch_up_time: Duration::from_secs(45),
+            replica_lag: Duration::from_secs(30),
+            impaired_failover: false,
             heal_after: Duration::ZERO,
             heal_rate: crate::balance::DEFAULT_RATE,
             properties: BTreeMap::new(),

@@ -246,6 +246,10 @@ impl Controller {
             let (config, image) = (&self.config, &self.image);
             reporter
                 .report(now, Overview::new(now, config, statistics, image, &self.role, requests));
+            // An incident becomes a finding, or ends, without any record.
+            if requests.health.incidents.is_any_open() {
+                reporter.on_change();
+            }
         }
     }
 
@@ -312,11 +316,27 @@ impl Controller {
         self.requests.monitor.as_ref()?.deadline()
     }
 
+    fn follows_replicas(&self) -> bool {
+        self.reporter.is_some() || matches!(self.role, Role::Active(_))
+    }
+
     fn census_deadline(&self) -> Option<Instant> {
-        let may_heal = matches!(self.role, Role::Active(_))
-            && !self.config.heal_after.is_zero()
-            && self.reported.fenced_brokers > 0;
-        self.requests.census.deadline(self.image.latest(), self.reporter.is_some() || may_heal)
+        self.requests.census.deadline(self.image.latest(), self.follows_replicas())
+    }
+
+    fn observe_incidents(&mut self, now: Instant) {
+        let is_current = self.has_caught_up && self.follows_replicas();
+        let Requests { census, health, .. } = &mut self.requests;
+        let report = self.reporter.as_ref().and_then(Reporter::deadline);
+        if now < health.incidents.next_observation && report.is_none_or(|due| now < due) {
+            return;
+        }
+        let counts = census.counts.as_ref().filter(|_| is_current);
+        let brokers = match &self.role {
+            Role::Active(active) => Some(&active.brokers),
+            _ => None,
+        };
+        health.incidents.observe(now, &self.config, self.image.latest(), counts, brokers);
     }
 
     fn registration_deadline(&self) -> Option<Instant> {
@@ -476,6 +496,7 @@ impl Service for Controller {
             _ => {}
         }
         self.report_statistics();
+        self.observe_incidents(now);
         self.report_overview(now);
     }
 

@@ -59,7 +59,8 @@ pub(crate) fn encode_error(request: &ServiceRequest, error: &ApiError) -> Option
 fn describe(active: &Active, turn: &mut Turn<'_, '_>, only: i32) -> DescribeBrokersResponse {
     let now = turn.now();
     let health = (only == -1).then(|| {
-        turn.requests.health.describe(now, turn.image.latest(), &turn.requests.census, Some(active))
+        let (latest, census) = (turn.image.latest(), &turn.requests.census);
+        turn.requests.health.describe(now, turn.config, latest, census, Some(active))
     });
     let turn = &*turn;
     let (config, latest) = (turn.config(), turn.latest());

@@ -1,5 +1,7 @@
 //! Faults of brokers and topics, for `quorate doctor` and the status page. It decides nothing.
 
+mod incidents;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -8,6 +10,8 @@ use quorate_driver::service::ServiceRequest;
 use quorate_metadata::{Broker, Metadata, PartitionId, PartitionSet};
 use quorate_wire::message::{ApiKey, ClusterHealth, DescribedRejection as Rejection};
 
+use self::incidents::Incidents;
+use crate::ControllerConfig;
 use crate::active::Active;
 use crate::brokers::Brokers;
 use crate::census::Census;
@@ -28,11 +32,12 @@ const RESTART: Duration = Duration::from_secs(600);
 
 pub(crate) type RejectionSource = Box<dyn FnMut() -> Vec<Rejection> + Send>;
 
-/// Recent rejections, which are not in the metadata.
+/// Recent rejections and incidents, which are not in the metadata.
 #[derive(Default)]
 pub(crate) struct Health {
     /// Returns the listeners' new rejections.
     pub(crate) source: Option<RejectionSource>,
+    pub(crate) incidents: Incidents,
     /// The latest rejection of each node.
     rejections: BTreeMap<i32, Entry>,
 }
@@ -126,30 +131,42 @@ impl Health {
         }
     }
 
-    /// Describes the faults. Only the active controller knows those of brokers and moves.
+    /// Describes the faults. Only the active controller sees heartbeats, rejections and moves.
     pub(crate) fn describe(
         &mut self,
         now: Instant,
+        config: &ControllerConfig,
         latest: &Metadata,
         census: &Census,
         active: Option<&Active>,
     ) -> ClusterHealth {
         let mut health = topics(latest);
-        health.under_min_isr = census.counts.as_ref().map(|it| it.under_min_isr.clone());
-        let Some(Active { brokers, balancer, .. }) = active else { return health };
-        health.moves = Some(balancer.describe());
+        let brokers = active.map(|it| &it.brokers);
+        if let Some(counts) = &census.counts {
+            health.under_min_isr = Some(counts.under_min_isr.clone());
+            health.under_replicated = Some(counts.under_replicated.clone());
+            health.alarms = self.incidents.alarms(now, config, latest, counts, brokers);
+        }
         let fenced = latest.brokers().filter(|broker| broker.is_fenced()).take(MAX_BROKERS);
+        // A stalled broker has a finding of its own.
+        let fenced = fenced.filter(|it| brokers.and_then(|all| all.impairment(it)).is_none());
         let (starting, absent): (Vec<_>, Vec<_>) =
-            fenced.partition(|broker| is_starting(now, brokers, broker));
+            fenced.partition(|broker| brokers.is_some_and(|all| is_starting(now, all, broker)));
         health.starting = starting.into_iter().map(Broker::id).collect();
         for broker in absent {
-            let is_restarting = brokers.stopped_at(broker).is_some_and(|at| now < at + RESTART);
+            let is_restarting = match brokers {
+                Some(brokers) => brokers.stopped_at(broker).is_some_and(|at| now < at + RESTART),
+                None => self.incidents.is_restarting(now, broker.id()),
+            };
             match census.broker(broker.id()).map(|it| it.replicas) {
                 Some(0) => health.unused.push(broker.id()),
+                None if brokers.is_none() => {}
                 _ if is_restarting => health.stopped.push(broker.id()),
                 _ => health.down.push(broker.id()),
             }
         }
+        let Some(Active { brokers, balancer, .. }) = active else { return health };
+        health.moves = Some(balancer.describe());
         self.collect(now);
         for (id, entry) in &self.rejections {
             let age = now.since(entry.last);

@@ -60,4 +60,6 @@ pub use credentials::CredentialView;
 #[doc(hidden)]
 pub use features::UnsupportedLevel;
 pub use overview::{BrokerOverview, OfflinePartition, Overview};
+#[doc(hidden)]
+pub use partitions::is_replica_lost;
 pub use quorate_metadata::bootstrap::BootstrapError;

@@ -248,7 +248,7 @@ impl Overview {
                 .map(|kind| (kind, counters.early_fencings.get(&kind).copied().unwrap_or(0)))
                 .into(),
             false_fencings: counters.false_fencings,
-            health: health.describe(now, latest, census, active),
+            health: health.describe(now, config, latest, census, active),
         }
     }
 }

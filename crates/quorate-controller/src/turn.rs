@@ -86,6 +86,11 @@ impl<'a> Turn<'a, '_> {
         }
     }
 
+    /// The end of the committed metadata. Control records and an open transaction can follow it.
+    pub(crate) fn committed_end(&self) -> Offset {
+        self.image.snapshot_id().map_or(Offset::ZERO, |id| id.offset)
+    }
+
     /// A lower bound of the offset of the next record.
     pub(crate) fn next_offset(&self) -> Offset {
         self.cx.next_offset().unwrap_or(Offset::ZERO)

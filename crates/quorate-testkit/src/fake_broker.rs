@@ -4,7 +4,6 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use quorate_admin::block_on;
 use quorate_wire::Uuid;
 use quorate_wire::message::{
     ApiVersionsRequest, BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
@@ -42,8 +41,6 @@ impl FakeBroker {
     ) -> Result<FakeBroker> {
         let client = Client::through_admin(cluster);
         let mut broker = FakeBroker::register(client, id.into(), (host, port), rack, -1)?;
-        let leader = block_on(cluster.admin().leader())?;
-        broker.request.current_metadata_offset = leader.partition.high_watermark;
         stay_unfenced(&mut broker.client, &broker.request)?;
         broker.heartbeats = Some(broker.send_heartbeats(INTERVAL));
         Ok(broker)

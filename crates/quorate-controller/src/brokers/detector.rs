@@ -152,7 +152,9 @@ impl Detector {
         warn!(broker, evidence = %evidence.name(), "fenced broker early: {grounds}");
         *turn.requests.counters.early_fencings.entry(evidence).or_default() += 1;
         self.histories.entry(broker).or_default().on_fenced(turn.now(), evidence);
-        self.watches.entry(broker).and_modify(|watch| watch.is_fenced_early = true);
+        // A stalled broker is known to be alive, so its return is no false alarm.
+        let seems_dead = evidence != Evidence::Stalled;
+        self.watches.entry(broker).and_modify(|watch| watch.is_fenced_early = seems_dead);
     }
 
     /// Counts a false alarm if the broker's session would have lasted until now.

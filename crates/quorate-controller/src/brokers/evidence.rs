@@ -19,23 +19,26 @@ pub enum Evidence {
     Disconnected,
     /// It sent no request for `quorate.broker.silence.timeout.ms`.
     Silent,
+    /// It sent heartbeats, but stopped applying the metadata log, and a leader dropped it.
+    Stalled,
 }
 
 impl Evidence {
-    pub(crate) const ALL: [Evidence; 3] =
-        [Evidence::Refused, Evidence::Disconnected, Evidence::Silent];
+    pub(crate) const ALL: [Evidence; 4] =
+        [Evidence::Refused, Evidence::Disconnected, Evidence::Silent, Evidence::Stalled];
 
-    /// The name in logs and metrics: `refused`, `disconnected` or `silent`.
+    /// The name in logs and metrics: `refused`, `disconnected`, `silent` or `stalled`.
     pub fn name(self) -> &'static str {
         match self {
             Evidence::Refused => "refused",
             Evidence::Disconnected => "disconnected",
             Evidence::Silent => "silent",
+            Evidence::Stalled => "stalled",
         }
     }
 
     pub(super) fn is_proof(self) -> bool {
-        self == Evidence::Refused
+        matches!(self, Evidence::Refused | Evidence::Stalled)
     }
 }
 
@@ -45,6 +48,7 @@ impl fmt::Display for Evidence {
             Evidence::Refused => "its listener refused connections",
             Evidence::Disconnected => "its connections stayed closed",
             Evidence::Silent => "it sent no requests",
+            Evidence::Stalled => "it stopped applying metadata",
         })
     }
 }
@@ -55,6 +59,7 @@ pub(super) enum Grounds {
     Refused(SocketAddr),
     Disconnected(Duration),
     Silent(Duration),
+    Stalled(Duration),
 }
 
 impl Grounds {
@@ -63,6 +68,7 @@ impl Grounds {
             Grounds::Refused(_) => Evidence::Refused,
             Grounds::Disconnected(_) => Evidence::Disconnected,
             Grounds::Silent(_) => Evidence::Silent,
+            Grounds::Stalled(_) => Evidence::Stalled,
         }
     }
 }
@@ -77,6 +83,11 @@ impl fmt::Display for Grounds {
                 write!(f, "its connections have been closed for {} ms", time.as_millis())
             }
             Grounds::Silent(time) => write!(f, "it has sent nothing for {} ms", time.as_millis()),
+            Grounds::Stalled(time) => write!(
+                f,
+                "it has applied no metadata for {} ms, and a leader has dropped it from an ISR",
+                time.as_millis()
+            ),
         }
     }
 }

@@ -49,6 +49,7 @@ impl Brokers {
         self.sessions.renew(id, turn.now(), applied);
         let is_alive = self.detector.on_heartbeat(turn.now(), broker, arrival);
         self.removals.end_suspicion(id);
+        self.check_progress(turn, request);
         let is_caught_up = applied >= broker.registration_offset().0
             && !self.offsets.is_ahead_of(Mark::Registered(id), applied);
         let report = Report {
@@ -67,7 +68,7 @@ impl Brokers {
         self.step_new_removal(turn, id)?;
         let broker = self.check_epoch(turn.latest(), id, epoch)?;
         let next = transition(self.state(turn.latest(), broker), report);
-        if next == Transition::Unfence {
+        if next == Transition::Unfence && !self.is_held(id) {
             self.unfence(turn, request)?;
         }
         self.update_cordoned(turn, request)?;

@@ -14,6 +14,8 @@ pub(super) enum Mark {
     Registered(i32),
     /// The broker has left its ISRs for a controlled shutdown.
     HandedOver(i32),
+    /// The broker was fenced because it had stalled, or may have been under an earlier leader.
+    Stalled(i32),
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -61,10 +63,15 @@ impl Offsets {
         }
     }
 
+    pub(super) fn set_at(&mut self, mark: Mark, end: Offset) {
+        self.marks.insert(mark, End::Known(end));
+    }
+
     /// Drops the marks of an unregistered broker.
     pub(super) fn forget(&mut self, broker: i32) {
         self.marks.remove(&Mark::Registered(broker));
         self.marks.remove(&Mark::HandedOver(broker));
+        self.marks.remove(&Mark::Stalled(broker));
     }
 
     /// Whether the mark is set beyond the last offset that a broker has applied.

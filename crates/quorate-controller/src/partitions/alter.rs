@@ -2,7 +2,7 @@
 //!
 //! One request can name all partitions of a broker, so it is handled in steps.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_metadata::{NO_LEADER, Partition, PartitionId};
 use quorate_wire::message::{
@@ -11,7 +11,7 @@ use quorate_wire::message::{
 };
 
 use super::change::{RECOVERED, RECOVERING};
-use super::updater::{Target, Updater};
+use super::updater::{Election, Target, Updater};
 use crate::active::Active;
 use crate::brokers::Brokers;
 use crate::error::{ApiError, code};
@@ -61,7 +61,7 @@ impl PendingAlteration {
         }
         brokers.check_epoch(latest, request.broker_id, request.broker_epoch)?;
         let mut updater = Updater::new(turn, brokers.removals());
-        let mut changed = BTreeSet::new();
+        let (mut changed, mut dropped, mut is_isolated) = (BTreeSet::new(), BTreeMap::new(), false);
         for _ in 0..turn.config().step_partitions.max(1) {
             let Some(topic) = request.topics.get(self.topics.len()) else { break };
             if let Some(entry) = topic.partitions.get(self.partitions.len()) {
@@ -72,7 +72,22 @@ impl PendingAlteration {
                     // Differs from Kafka, which applies both entries to the same old state.
                     Some(_) if changed.contains(&id) => Err(code::INVALID_UPDATE_VERSION),
                     Some(partition) => check(&updater, request.broker_id, partition, entry)
-                        .and_then(|isr| alter(&mut updater, &mut changed, partition, entry, &isr)),
+                        .and_then(|isr| {
+                            if isr.len() == 1
+                                && brokers.should_hand_over(
+                                    turn,
+                                    &mut updater,
+                                    partition,
+                                    is_isolated,
+                                )
+                            {
+                                is_isolated = true;
+                                return Err(hand_over(&mut updater, &mut changed, partition));
+                            }
+                            let followers = partition.isr().iter().filter(|it| !isr.contains(it));
+                            dropped.extend(followers.map(|follower| (*follower, id)));
+                            alter(&mut updater, &mut changed, partition, entry, &isr)
+                        }),
                 };
                 self.partitions.push(result.unwrap_or_else(|error_code| {
                     AlterPartitionResponsePartition {
@@ -93,7 +108,14 @@ impl PendingAlteration {
         let deferred = std::mem::take(&mut updater.deferred);
         let records = updater.into_records();
         brokers.defer_handovers(turn, deferred);
-        brokers.append(turn, records)
+        brokers.append(turn, records)?;
+        for (follower, partition) in dropped {
+            brokers.on_dropped(turn.now(), request.broker_id, follower, partition);
+        }
+        if is_isolated {
+            brokers.on_isolated(turn, request.broker_id);
+        }
+        Ok(())
     }
 }
 
@@ -135,6 +157,18 @@ fn check(
         require(is_current && updater.is_available(id, directory), code::INELIGIBLE_REPLICA)?;
     }
     Ok(isr)
+}
+
+/// Elects a follower instead of shrinking the ISR, and returns the error code. The election is clean,
+/// because a leader's high watermark waits for the old ISR while its proposal is pending.
+fn hand_over(
+    updater: &mut Updater<'_, '_, '_>,
+    changed: &mut BTreeSet<PartitionId>,
+    partition: Partition<'_>,
+) -> i16 {
+    changed.insert(partition.id());
+    updater.change(partition, Target { election: Election::Handover, ..Target::default() });
+    code::NEW_LEADER_ELECTED
 }
 
 /// Plans a valid change and describes the resulting state.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_metadata::{Partition, PartitionId};
+use quorate_metadata::{Metadata, Partition, PartitionId};
 use quorate_wire::Uuid;
 use quorate_wire::message::{
     AssignReplicasToDirsRequest, AssignReplicasToDirsResponse,
@@ -127,4 +127,13 @@ fn drops_last_candidate(partition: Partition<'_>, record: &PartitionChangeRecord
     ];
     lists.iter().any(|(old, _)| !old.is_empty())
         && lists.iter().all(|(old, new)| new.as_deref().unwrap_or(old).is_empty())
+}
+
+/// Whether a replica cannot get in sync without an operator: its broker is not registered, or runs
+/// without the replica's log directory.
+pub fn is_replica_lost(metadata: &Metadata, partition: Partition<'_>, replica: i32) -> bool {
+    metadata.broker(replica).is_none_or(|broker| {
+        let directory = partition.directory_of(replica).unwrap_or_default();
+        broker.is_active() && !is_online(broker.directories(), directory)
+    })
 }

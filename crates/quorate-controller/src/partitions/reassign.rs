@@ -18,6 +18,9 @@ use crate::request::Responder;
 use crate::topics::{Assigner, check_batch_size};
 use crate::turn::Turn;
 
+/// The most partitions of one topic whose new replicas an audit line lists.
+const MAX_AUDITED: usize = 100;
+
 /// A valid entry of the request.
 struct Move<'a> {
     partition: Partition<'a>,
@@ -94,16 +97,20 @@ fn reassign_all(
         updater.change(*partition, Target { assignment, isr, election, ..Target::default() });
     }
     let records = updater.into_records();
-    let ids: Vec<_> = moves.into_keys().collect();
+    let targets = moves.into_iter().map(|(id, it)| (id, it.isr.is_some(), it.assignment.target()));
+    let targets = Vec::from_iter(targets);
     if interferes {
         // The pause comes first, so that no later leader undoes the client's change.
         turn.check_atomic(&records)?;
         active.balancer.pause(turn)?;
     }
     active.brokers.append_atomic(turn, records)?;
-    for ids in ids.chunk_by(|a, b| a.topic == b.topic) {
-        let topic = turn.latest().topic(ids[0].topic).map(|it| it.name());
-        audit!(turn, topic, partitions = ids.len(), "changing partition reassignments");
+    for own in targets.chunk_by(|a, b| a.0.topic == b.0.topic) {
+        let topic = turn.latest().topic(own[0].0.topic).map(|it| it.name());
+        let (partitions, cancelled) = (own.len(), own.iter().filter(|it| it.1).count());
+        let lists = own.iter().take(MAX_AUDITED).map(|(id, _, to)| format!("{}:{to:?}", id.index));
+        let replicas = Vec::from_iter(lists).join(" ").replace(", ", ",");
+        audit!(turn, topic, partitions, cancelled, replicas, "changing partition reassignments");
     }
     Ok(AlterPartitionReassignmentsResponse {
         allow_replication_factor_change: may_resize,

@@ -39,6 +39,8 @@ pub(super) enum Election {
     Clean,
     /// Like `Clean`, but the first replica also takes over from a working leader.
     Preferred,
+    /// Like `Clean`, but the leader counts as demoted.
+    Handover,
     /// Like `Clean`, then any available replica.
     Unclean,
 }
@@ -254,7 +256,8 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         }
         let prefers_first = target.election == Election::Preferred && !is_catching_up;
         let is_demoted = |id| demoted.contains(&id) && !(is_catching_up && id == leader);
-        change.elect(prefers_first, is_available, is_demoted);
+        let is_deposed = |id| target.election == Election::Handover && id == leader;
+        change.elect(prefers_first, is_available, |id| is_demoted(id) || is_deposed(id));
 
         let version = self.turn.metadata_version();
         let mut record = change.to_record(version);
@@ -306,6 +309,18 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         Some((self.topic_name(id.topic), id.index))
     }
 
+    /// Returns a replicated partition that allows unclean elections, and has no other in-sync
+    /// replica than a broker. It visits all partitions of the broker, but changes none.
+    pub(crate) fn first_unclean_without(&mut self, broker: i32) -> Option<PartitionId> {
+        let mut partitions = self.turn.latest().partitions_in(PartitionSet::Isr(broker), None);
+        let found = partitions.find(|&it| {
+            it.replicas().len() > 1
+                && self.others_in_sync(it, broker).next().is_none()
+                && self.rules(it.id().topic).allows_unclean
+        });
+        found.map(|it| it.id())
+    }
+
     /// Whether a reassignment removes the leader, and a replica may have joined the ISR while that
     /// was below its minimum.
     pub(crate) fn may_be_catching_up(&mut self, partition: Partition<'_>) -> bool {
@@ -329,7 +344,7 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         }
     }
 
-    fn min_isr(&mut self, partition: Partition<'_>) -> usize {
+    pub(crate) fn min_isr(&mut self, partition: Partition<'_>) -> usize {
         self.rules(partition.id().topic).min_isr.min(partition.replicas().len())
     }
 
@@ -348,7 +363,11 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         partitions.filter(|&it| it.leader() == broker && can_move(it)).count()
     }
 
-    fn others_in_sync(&self, partition: Partition<'t>, broker: i32) -> impl Iterator<Item = i32> {
+    pub(crate) fn others_in_sync(
+        &self,
+        partition: Partition<'_>,
+        broker: i32,
+    ) -> impl Iterator<Item = i32> {
         partition.isr().iter().copied().filter(move |&id| {
             id != broker && self.is_available(id, partition.directory_of(id).unwrap_or_default())
         })

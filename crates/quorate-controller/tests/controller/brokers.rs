@@ -9,6 +9,7 @@ mod early_fencing;
 mod elections;
 mod eligibility;
 mod heartbeats;
+mod impaired;
 pub(crate) mod moves;
 mod overview;
 mod producer_ids;

@@ -8,7 +8,7 @@ use quorate_security::JvmOptions;
 use super::keys::{self, Support};
 use super::listeners::Listeners;
 use super::properties::{BOM, BOM_ADVICE, Properties, Value};
-use super::{directories, exporters};
+use super::{directories, exporters, pool};
 use crate::text::{HIDDEN, escape};
 use crate::{Config, Error};
 
@@ -72,6 +72,10 @@ impl Config {
             };
             let optional = error.key.as_deref().filter(|key| !is_essential(key));
             let removed = optional.and_then(|key| properties.values.remove(key));
+            // These keys depend on each other, so the rest would cause false messages.
+            if optional.is_some_and(|key| pool::KEYS.contains(&key)) {
+                properties.values.retain(|key, _| !pool::KEYS.contains(&key.as_str()));
+            }
             errors.push(error);
             if removed.is_none() {
                 break;

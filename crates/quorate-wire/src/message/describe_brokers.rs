@@ -101,7 +101,7 @@ pub struct PartitionCount {
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 #[non_exhaustive]
 pub struct DescribedFencing {
-    /// The stable name of the evidence: `refused`, `disconnected` or `silent`.
+    /// The stable name of the evidence: `refused`, `disconnected`, `silent` or `stalled`.
     pub evidence: String,
     /// The time since the fencing, in milliseconds.
     pub age_ms: i64,
@@ -131,8 +131,8 @@ pub struct ClusterHealth {
     pub suspended_count: i32,
     /// A few of those.
     pub suspended: Vec<String>,
-    /// The fenced brokers that have replicas, and have failed or have long been stopped. Only the
-    /// active controller fills this list and the following ones.
+    /// The fenced brokers that have replicas, and have failed or have long been stopped. A standby
+    /// sees no heartbeats, so it also lists those that are starting after a crash.
     pub down: Vec<i32>,
     /// The fenced brokers that have replicas, and have recently shut down in an orderly way.
     pub stopped: Vec<i32>,
@@ -151,6 +151,13 @@ pub struct ClusterHealth {
     /// The plan of partition moves. Absent if this controller would not execute one.
     #[wire(tag = 2)]
     pub moves: Option<super::DescribedPlan>,
+    /// The partitions that have a leader, but lack an in-sync replica that no reassignment is
+    /// adding. Absent until counted, and up to 0.1.3.
+    #[wire(tag = 3)]
+    pub under_replicated: Option<PartitionCount>,
+    /// The findings about single brokers. They were checked if `under_replicated` is present.
+    #[wire(tag = 4)]
+    pub alarms: Vec<super::DescribedAlarm>,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,

@@ -151,6 +151,9 @@ pub struct SharedSettings {
     pub schema: i64,
     /// The settings that do not have their default value.
     pub changed: Vec<DescribedSetting>,
+    /// The address of the node's status page, which is not compared. An empty host is a wildcard.
+    #[wire(tag = 0)]
+    pub status_page: Option<Listener>,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
@@ -173,7 +176,7 @@ pub struct DescribedSetting {
 }
 
 /// A condition that needs an operator's attention.
-#[derive(Clone, Debug, PartialEq, Wire)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
 #[non_exhaustive]
 pub struct DescribedAlarm {
     /// The stable name of its kind.

@@ -13,7 +13,7 @@ use tracing::{info, warn};
 
 use super::{FenceReason, Removals};
 use crate::brokers::offsets::Mark;
-use crate::brokers::{Brokers, registration_change};
+use crate::brokers::{Brokers, Evidence, registration_change};
 use crate::error::ApiError;
 use crate::partitions::Updater;
 use crate::turn::Turn;
@@ -88,7 +88,12 @@ impl Brokers {
             }
             FenceReason::Requested => info!(broker, "fenced broker at its request"),
             FenceReason::Shutdown => info!(broker, "fenced broker: it can now shut down"),
-            FenceReason::Early(grounds) => self.detector.on_fenced(turn, broker, grounds),
+            FenceReason::Early(grounds) => {
+                if grounds.evidence() == Evidence::Stalled {
+                    self.offsets.set(Mark::Stalled(broker));
+                }
+                self.detector.on_fenced(turn, broker, grounds);
+            }
             FenceReason::Restarted => info!(broker, "fenced broker: it has restarted"),
         }
     }

@@ -70,7 +70,17 @@ fn changes_name_the_client_and_the_broker_that_forwarded_them() {
         vec![ReassignablePartition { replicas: Some(vec![1, 2]), ..Default::default() }];
     let topics = vec![ReassignableTopic { name: "t".into(), partitions, ..Default::default() }];
     let moves = ROOT.envelope(&AlterPartitionReassignmentsRequest { topics, ..Default::default() });
-    check(&mut h, moves, "changing partition reassignments", r#"topic="t" partitions=1"#);
+    let fields = r#"topic="t" partitions=1 cancelled=0 replicas="0:[1,2]""#;
+    check(&mut h, moves, "changing partition reassignments", fields);
+    let partitions = vec![ReassignablePartition { replicas: None, ..Default::default() }];
+    let topics = vec![ReassignableTopic { name: "t".into(), partitions, ..Default::default() }];
+    let moves = ROOT.envelope(&AlterPartitionReassignmentsRequest { topics, ..Default::default() });
+    check(
+        &mut h,
+        moves,
+        "changing partition reassignments",
+        r#"topic="t" partitions=1 cancelled=1"#,
+    );
     let election =
         ElectLeadersRequest { election_type: 1, topic_partitions: None, ..Default::default() };
     check(&mut h, ROOT.envelope(&election), "request to elect partition leaders", "unclean=true");

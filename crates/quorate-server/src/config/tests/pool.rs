@@ -33,3 +33,14 @@ fn a_pool_replaces_auto_join_and_extends_the_bootstrap_servers() {
     assert_eq!((config.quorum_endpoints().len(), config.warnings.len()), (4, 2));
     assert!(with("quorate.voters.count=5").unwrap().warnings[0].contains("is ignored without"));
 }
+
+#[test]
+fn an_invalid_count_causes_no_other_message() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let node = "process.roles=controller\nnode.id=1\nlisteners=C://localhost:9093\nlog.dirs=/data\n\
+                controller.listener.names=C\ncontroller.quorum.bootstrap.servers=localhost:9093";
+    std::fs::write(&file, format!("{node}\n{POOL}\nquorate.voters.replace.after.ms=300000"))
+        .unwrap();
+    let (config, errors) = crate::Config::check(file.path(), &[("quorate.voters.count", "4")]);
+    assert_eq!((errors.len(), config.unwrap().warnings), (1, vec![]), "{errors:?}");
+}
