@@ -45,6 +45,16 @@ groups:
           summary: "{{ $value }} partitions of {{ $labels.job }} are below their minimum ISR"
           description: They reject acks=all writes. Start the stopped brokers, and stop no other.
           runbook: docs/operating/alerts.md#quorateunderminisr
+      - alert: QuorateImpairedBroker
+        expr: >-
+          max by (job, code, subject) (
+          quorate_finding{code=~"stalled-broker|isolated-leader"} and on (job, instance) quorate_controller_active == 1)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Broker {{ $labels.subject }} of {{ $labels.job }} runs, but does not work ({{ $labels.code }})
+          description: The partitions that it leads may take no writes. Run `quorate doctor`.
+          runbook: docs/operating/alerts.md#quorateimpairedbroker
       - alert: QuorateMetadataError
         expr: quorate_metadata_error == 1
         labels: {severity: critical}
@@ -68,6 +78,27 @@ groups:
           summary: "{{ $labels.instance }} reports {{ $labels.code }}"
           description: Run `quorate doctor` for the cause and the next step.
           runbook: docs/operating/alerts.md#quoratealarm
+      - alert: QuorateFinding
+        # Every finding of the active controller that no other rule covers.
+        expr: >-
+          max by (job, code, subject) (
+          quorate_finding{code!~"offline-partitions|under-min-isr|stalled-broker|isolated-leader|fenced-broker|missing-pool-member|no-fit-spare"}
+          and on (job, instance) quorate_controller_active == 1
+          unless on (job, instance, code) quorate_alarm{severity="alarm"})
+        for: 4m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.job }} reports {{ $labels.code }}{{ if ne $labels.subject "-1" }} for node {{ $labels.subject }}{{ end }}'
+          description: Run `quorate doctor` for the evidence and the next step.
+          runbook: docs/operating/alerts.md#quoratefinding
+      - alert: QuorateLowDiskSpace
+        expr: quorate_storage_free_bytes < 256 * 2^20 + 2 * quorate_snapshot_created_bytes
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B of free disk space"
+          description: The node stops if its log fills the disk. Enlarge the disk, or remove other programs' files.
+          runbook: docs/operating/alerts.md#quoratelowdiskspace
       - alert: QuorateNodeDown
         expr: up{job=~".*quorate.*"} == 0
         for: 2m

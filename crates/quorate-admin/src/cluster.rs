@@ -5,7 +5,9 @@ use quorate_wire::message::{ApiKey, DescribeBrokersResponse, DescribedRejection}
 use crate::connection::READ_TIMEOUT;
 use crate::error::printable;
 use crate::findings::{health, settings, sorted};
-use crate::{Admin, Connection, ErrorKind, Finding, QuorumDescription, Result, Survey};
+use crate::{
+    Admin, Connection, ErrorKind, Finding, FindingKind, QuorumDescription, Result, Survey,
+};
 
 /// The result of [`Admin::examine_cluster`].
 #[derive(Clone, Debug, Default)]
@@ -18,6 +20,8 @@ pub struct ClusterReport {
     /// Facts that are no fault, likewise.
     pub information: Vec<String>,
     pub(crate) brokers: Option<DescribeBrokersResponse>,
+    /// The finding about a leader that should have described the brokers, but has not.
+    pub(crate) silence: Option<Finding>,
 }
 
 impl Admin {
@@ -49,8 +53,22 @@ impl Admin {
                 }
                 Some(unsupported.to_owned())
             }
-            Err(error) => Some(error.message().to_owned()),
+            Err(error) => {
+                let (id, reason) = (leader.partition.leader_id, error.message());
+                let cause = format!("leader {id} does not report on the brokers: {reason}");
+                let step = "It may be unable to commit, or to act as the controller. Read its log";
+                report.silence = Some(Finding::new(FindingKind::NotExamined, id, &cause, step));
+                Some(reason.to_owned())
+            }
         };
+        let health = report.brokers.as_ref().and_then(|it| it.health.as_ref());
+        if report.silence.is_none() && health.is_none_or(|it| it.under_replicated.is_none()) {
+            let also =
+                health.map_or("", |_| "stalled brokers, failed directories, missing copies and ");
+            report.notes.push(format!(
+                "{also}voters that keep dropping out were not checked: {unsupported}"
+            ));
+        }
         report.notes.extend(failure.map(|reason| {
             printable(&format!("the brokers and partitions were not checked: {reason}"))
         }));

@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
+use bytes::BytesMut;
 use quorate_core::Endpoint;
 use quorate_core::message::ErrorCode;
 use quorate_network::{Client, Connector};
 use quorate_rpc::api_versions::Versions;
 use quorate_rpc::extension::{ExtensionRequest, ExtensionResponse};
-use quorate_wire::Uuid;
 use quorate_wire::message::{
     DescribeQuorumRequest, DescribeQuorumRequestPartition, DescribeQuorumRequestTopic,
     DescribeReplicaRequest, DescribeReplicaResponse, FetchPartition, FetchRequest, FetchResponse,
-    FetchTopic, Request,
+    FetchTopic, Request, ResponseHeader,
 };
+use quorate_wire::{Message, Uuid};
 
 use crate::{Error, ErrorKind, QuorumDescription, Result};
 
@@ -89,6 +90,23 @@ impl Connection {
             Err(error) if self.0.is_denied() => Err(ErrorKind::Denied.error(error.to_string())),
             Err(error) => Err(Error::from(error).of_running_node()),
         }
+    }
+
+    /// Sends a request that only brokers serve, at a flexible version.
+    pub(crate) async fn send_to_broker<R: Message>(
+        &mut self,
+        api: (i16, &'static str),
+        version: i16,
+        request: &impl Message,
+    ) -> Result<R> {
+        let (endpoint, mut body) = (self.0.endpoint().clone(), BytesMut::new());
+        let invalid = |error: &dyn std::fmt::Display| {
+            ErrorKind::Protocol.error(format!("{endpoint}: {}: {error}", api.1))
+        };
+        request.encode(version, &mut body).map_err(|error| invalid(&error))?;
+        let mut frame = self.0.call_key(api, version, 2, body.freeze()).await?;
+        let header = ResponseHeader::decode(1, &mut frame);
+        header.and_then(|_| R::decode_exact(version, frame)).map_err(|error| invalid(&error))
     }
 
     /// Sends a request of one of Quorate's extension APIs.

@@ -34,6 +34,9 @@ pub struct Diagnosis {
     pub brokers: Option<Vec<DescribedBroker>>,
     /// Facts about the brokers that are no fault, each on one line and safe to print.
     pub information: Vec<String>,
+    /// The numbers of brokers and partitions, if the leader has checked them in full.
+    #[doc(hidden)]
+    pub checked: Option<(i32, i32)>,
 }
 
 impl Diagnosis {
@@ -113,11 +116,16 @@ impl Admin {
         }
         let (warnings, mut information) =
             cluster.brokers.as_ref().map(brokers::examine).unwrap_or_default();
+        causes.extend(cluster.silence.filter(|_| causes.is_empty()));
         causes.extend(cluster.findings.into_iter().chain(warnings));
         causes.sort_by_key(|cause| std::cmp::Reverse(cause.severity()));
         notes.extend(cluster.notes);
         information.extend(cluster.information);
+        let checked = cluster.brokers.as_ref().and_then(|view| {
+            let health = view.health.as_ref().filter(|it| it.under_replicated.is_some())?;
+            Some((view.broker_count, health.partitions))
+        });
         let brokers = cluster.brokers.map(|view| view.brokers);
-        Diagnosis { causes, survey, leader, notes, brokers, information }
+        Diagnosis { causes, survey, leader, notes, brokers, information, checked }
     }
 }

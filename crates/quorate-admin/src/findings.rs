@@ -18,7 +18,7 @@ use quorate_core::alarms::Alarm;
 pub use quorate_core::alarms::AlarmKind as FindingKind;
 use quorate_core::wording::term;
 use quorate_wire::Uuid;
-use quorate_wire::message::{DescribeReplicaResponse, DescribedVoter};
+use quorate_wire::message::{DescribeReplicaResponse, DescribedAlarm, DescribedVoter};
 
 pub use self::brokers::format_age;
 pub use self::causes::diagnose_node;
@@ -67,7 +67,8 @@ impl Finding {
             EmptyLogVote | NeverCampaigns | UnderRepair | VoterDown | NotExamined
             | StaleRegistration | RemovedVoter | InvalidConfig | FalseFencing | WeakSecurity
             | VoterListsDiffer | SettingsDiffer | StalledMoves | FencedBroker | RevocationList
-            | SuspendedRetention | MissingPoolMember | NoFitSpare => Severity::Warning,
+            | SuspendedRetention | MissingPoolMember | NoFitSpare | LaggingVoter
+            | FailedDirectory | UnderReplicated => Severity::Warning,
             _ => Severity::Alarm,
         }
     }
@@ -117,7 +118,7 @@ pub(crate) fn sorted(mut findings: Vec<Finding>) -> Vec<Finding> {
 impl Survey {
     /// Diagnoses the quorum. Returns at most one finding per kind and node, the most serious first.
     ///
-    /// A minority of stopped voters is no finding, and neither is a node that only this client
+    /// A minority of stopped or lagging voters is no finding, nor is a node that only this client
     /// cannot reach, a weak security setting, or a problem with a revocation list or a spare;
     /// [`Survey::causes`] reports these. Kafka nodes report no alarms, so stuck voters and copies go
     /// unnoticed under a Kafka leader.
@@ -134,6 +135,7 @@ impl Survey {
             !matches!(
                 it.kind,
                 FindingKind::VoterDown
+                    | FindingKind::LaggingVoter
                     | FindingKind::WeakSecurity
                     | FindingKind::RevocationList
                     | FindingKind::MissingPoolMember
@@ -176,12 +178,17 @@ impl Survey {
 
     /// Returns the voters that may be fetching but could not help the quorum survive a failure.
     pub(crate) fn impaired_voters(&self, leader: &QuorumDescription) -> Vec<i32> {
-        use FindingKind::{ChangedVoterList, IntegrityFault, StuckVoter, UnderRepair};
+        use FindingKind::{
+            ChangedVoterList, IntegrityFault, LaggingVoter, StuckVoter, UnderRepair,
+        };
         let voters = voters_of(leader);
         let views = self.views().filter(|(_, view)| voters.iter().any(|v| is_voter(view, v)));
         let findings = views.flat_map(|(_, view)| reported(view));
         let impaired = findings.filter(|f| {
-            matches!(f.kind, ChangedVoterList | IntegrityFault | StuckVoter | UnderRepair)
+            matches!(
+                f.kind,
+                ChangedVoterList | IntegrityFault | LaggingVoter | StuckVoter | UnderRepair
+            )
         });
         impaired.map(|finding| finding.node).collect()
     }
@@ -235,10 +242,11 @@ fn reported(view: &DescribeReplicaResponse) -> Vec<Finding> {
             .map(|text| Finding::reported(FindingKind::IntegrityFault, id, &text))
             .collect();
     };
-    let alarms = diagnostics.alarms.iter();
-    alarms
-        .map(|a| Finding::reported(FindingKind::from_code(&a.code), a.node_id, &a.message))
-        .collect()
+    diagnostics.alarms.iter().map(described).collect()
+}
+
+fn described(alarm: &DescribedAlarm) -> Finding {
+    Finding::reported(FindingKind::from_code(&alarm.code), alarm.node_id, &alarm.message)
 }
 
 fn stalled_disk(view: &DescribeReplicaResponse) -> Option<Finding> {

@@ -35,6 +35,8 @@ pub mod existence;
 mod findings;
 #[doc(hidden)]
 pub mod log_dirs;
+#[doc(hidden)]
+pub mod log_ends;
 mod pool;
 mod quorum;
 mod reassign;

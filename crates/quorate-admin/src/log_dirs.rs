@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use quorate_core::message::ErrorCode;
-use quorate_wire::Message;
 use quorate_wire::message::{
-    DescribeClusterRequest, DescribeLogDirsRequest, DescribeLogDirsResponse, ResponseHeader,
+    DescribeClusterRequest, DescribeLogDirsRequest, DescribeLogDirsResponse,
 };
 
 use crate::connection::send_with;
@@ -54,17 +52,11 @@ pub async fn brokers(
 
 /// Asks one broker for its disks. It needs DESCRIBE on the cluster.
 pub async fn disks(connector: &Connector, endpoint: &Endpoint) -> Result<Disks> {
-    let invalid = |error: &dyn std::fmt::Display| {
-        ErrorKind::Protocol.error(format!("{endpoint}: {}: {error}", API.1))
-    };
-    let (mut request, mut body) = (DescribeLogDirsRequest::default(), BytesMut::new());
+    let mut request = DescribeLogDirsRequest::default();
     request.topics = None;
-    request.encode(VERSION, &mut body).map_err(|error| invalid(&error))?;
     let mut connection = Connection::open_with(connector, endpoint, TIMEOUT).await?;
-    let mut frame = connection.0.call_key(API, VERSION, 2, body.freeze()).await?;
-    let response = ResponseHeader::decode(1, &mut frame)
-        .and_then(|_| DescribeLogDirsResponse::decode_exact(VERSION, frame));
-    let response = response.map_err(|error| invalid(&error))?;
+    let response: DescribeLogDirsResponse =
+        connection.send_to_broker(API, VERSION, &request).await?;
     check(endpoint, response.error_code)?;
 
     let (mut disks, mut volumes) = (Disks::default(), Vec::new());

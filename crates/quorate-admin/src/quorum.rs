@@ -33,7 +33,7 @@ pub struct QuorumDescription {
     pub partition: DescribeQuorumResponsePartition,
     /// The listeners of the voters.
     pub nodes: Vec<DescribeQuorumNode>,
-    /// The voters that are stuck, under repair or stopped by an integrity fault.
+    /// The voters that are stuck, lagging, under repair or stopped by an integrity fault.
     impaired: Vec<i32>,
     /// A limit on the tolerated failures, if the voters' static lists differ.
     failure_limit: Option<usize>,

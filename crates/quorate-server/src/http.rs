@@ -25,6 +25,7 @@ use axum::routing::get;
 use axum::{Json, Router, middleware};
 use quorate_core::Endpoint;
 use quorate_network::bind_host;
+use quorate_wire::message::Listener;
 use tokio::sync::{oneshot, watch};
 use tracing::{info, warn};
 
@@ -129,6 +130,13 @@ impl HttpServer {
 
     pub(crate) fn address(&self) -> Option<SocketAddr> {
         self.address
+    }
+
+    /// The address to which the other nodes' pages link.
+    pub(crate) fn advertised(&self, config: &Config) -> Option<Listener> {
+        let (bound, configured) = self.address.zip(config.http_listener.as_ref())?;
+        let host = if bound.ip().is_unspecified() { "" } else { &configured.host };
+        Some(Listener { host: host.to_owned(), port: bound.port(), ..Default::default() })
     }
 }
 

@@ -43,7 +43,7 @@ pub use http::status::{plan_as_json, pool_as_json};
 pub use quorate_controller::Loggers;
 pub use quorate_controller::Statistics;
 #[doc(hidden)]
-pub use quorate_controller::{OutdatedConfig, balance, outdated_configs};
+pub use quorate_controller::{OutdatedConfig, balance, is_replica_lost, outdated_configs};
 pub use quorate_network::Connector;
 pub use server::Server;
 pub use workload::Workload;

@@ -205,7 +205,8 @@ impl<F: FileSystem> Prepared<F> {
             controller.publish_credentials(credentials);
         }
         let bootstrap_records = directory.bootstrap_records().to_vec();
-        let settings = config.shared_settings(directory.cluster_id());
+        let mut settings = config.shared_settings(directory.cluster_id());
+        settings.status_page = http.as_ref().and_then(|it| it.advertised(config));
         let mut builder = Node::builder(directory, node_config)
             .shared_settings(settings)
             .voter_policy(config.voter_policy.clone())

@@ -3,7 +3,7 @@
 
 mod exporters;
 mod migration;
-mod prometheus;
+pub(crate) mod prometheus;
 pub(crate) mod quorum;
 mod strimzi;
 
@@ -114,7 +114,7 @@ fn check_values(prometheus: &mut Prometheus) -> Result<String> {
         r#"count(quorate_controller_broker_state{broker="101",state="active"}) == 3"#,
         r#"count(quorate_controller_broker_demoted{broker="101"} == 0) == 3"#,
         r#"count(quorate_controller_broker_probed{broker="101"} == 0) == 1"#,
-        "count(quorate_controller_early_fencings_total == 0) == 9",
+        "count(quorate_controller_early_fencings_total == 0) == 12",
         "count(quorate_storage_scrub_passes_total > 0) == 3",
         r#"count(quorate_certificate_expiry_timestamp_seconds{listener="CONTROLLER"} > time()) == 6"#,
         r#"count(quorate_network_connections{listener="CONTROLLER"} >= 2) >= 1"#,

@@ -60,12 +60,12 @@ fn run(options: &Options, stage: &Stage) -> Result<String> {
     let failing = broker(103, "zone-c")?;
     create_topic(&cluster, "orders", 24, &[101, 102, 103])?;
     create_topic(&cluster, "audit-log", 3, &[103])?;
-    failing.stop()?;
     let watched = cluster.wait_for_leader(0)?.leader % 3 + 1;
     let mut scene = Scene { browser, cluster, listeners, watched };
 
     stage.step("a follower's page", || scene.open())?;
-    stage.step("large offsets fit", || scene.large_offsets())?;
+    stage.step("a narrow screen", || scene.narrow_screen())?;
+    failing.stop()?;
     stage.step("a broker fails", || scene.offline_partitions())?;
     stage.step("failover", || scene.fail_over(options.screenshot))?;
     stage.step("markup stays text", || scene.markup())?;
@@ -119,28 +119,31 @@ impl Scene {
         self.browser.open(&format!("http://{}/", self.listeners.address(self.watched)))?;
         self.expect_healthy()?;
         self.browser.wait_for("#chart path[d*='L']", |lines| lines.len() == 3)?;
+        self.browser.wait_for("#banner.good", |text| text.len() == 1)?;
+        // On a busy machine, the watched node may have become the leader.
+        let link = "#scope[hidden], #scope:not([hidden]) a[href^='http://127.0.0.1:']";
+        self.browser.wait_for(link, |text| text.len() == 1)?;
         Ok(String::new())
     }
 
-    /// A recovery advances the offsets to 15 digits. One script sets and measures the text, so the
-    /// page cannot refresh in between.
-    fn large_offsets(&self) -> Result<String> {
-        let widths = self.browser.evaluate(
-            "[360, 700, 1000, 1240].filter(width => {
-                const tile = document.getElementById('committed');
-                tile.textContent = '281,476,360,631,607';
+    /// One script sets the width and measures, so the page cannot refresh in between.
+    fn narrow_screen(&self) -> Result<String> {
+        let lines = self.browser.evaluate(
+            "[390].map(width => {
                 document.body.style.width = `${width}px`;
-                const overflows = [tile, tile.closest('dl')].some(e => e.scrollWidth > e.clientWidth);
+                const address = document.createRange();
+                address.selectNodeContents(document.querySelector('#voters .text'));
+                const lines = address.getClientRects().length;
                 document.body.style.width = '';
-                return overflows;
-            }).join()",
+                return lines;
+            })[0]",
         )?;
-        ensure!(widths == "", "the high watermark overflows at the page widths {widths}");
+        ensure!(lines == 1, "an address has {lines} lines");
         Ok(String::new())
     }
 
     fn expect_healthy(&self) -> Result<()> {
-        self.browser.wait_for("#verdict", |text| text == ["Ready"])?;
+        self.browser.wait_for("#tolerated", |text| text == ["1"])?;
         self.browser.wait_for("#voters .badge.good", |text| text == ["follower"; 2])
     }
 
@@ -149,7 +152,9 @@ impl Scene {
         self.browser.wait_for("#offline td:first-child", |text| text == ["audit-log"; 3])?;
         self.browser.wait_for("#offline td:last-child", |text| text == ["broker 103"; 3])?;
         self.browser.wait_for("#findings li.bad", |text| text.concat().contains("3 of 27"))?;
-        self.browser.wait_for("#banner.bad #verdict", |text| text == ["Ready"])?;
+        self.browser.wait_for("#banner.bad #verdict", |text| text == ["Alarm"])?;
+        self.browser.wait_for("#findings li", |text| text.concat().contains("103 is fenced"))?;
+        self.browser.wait_for("#endangered", |text| text == ["27"])?;
         Ok(String::new())
     }
 
@@ -169,6 +174,8 @@ impl Scene {
             is_new && !leader.ends_with(&format!("→ {}", before.leader)) && !reason.is_empty()
         })?;
         self.browser.wait_for("#voters .badge.bad", |text| text == ["not fetching"])?;
+        self.browser
+            .wait_for("#findings li", |text| text.concat().contains("is down or cut off"))?;
         self.browser.wait_for("#chart line.election", |lines| !lines.is_empty())?;
         self.cluster.start(before.leader)?;
         self.expect_healthy()?;

@@ -3,7 +3,7 @@
 use quorate_wire::message::DescribeReplicaResponse;
 
 use super::links::Links;
-use super::{Finding, FindingKind, Severity, availability, client, clusters, sorted};
+use super::{Finding, FindingKind, Severity, availability, client, clusters, reported, sorted};
 use crate::{Endpoint, QuorumDescription, Survey};
 
 /// Diagnoses a quorum from one node's own view, as far as that node can tell. The root cause comes
@@ -29,6 +29,10 @@ impl Survey {
             let kept = [TwoHistories, IntegrityFault, RetiredVoter, ChangedVoterList];
             causes.retain(|cause| kept.contains(&cause.kind));
             causes.iter_mut().filter(|it| it.kind == TwoHistories).for_each(|it| it.node = -1);
+            for fault in causes.iter_mut().filter(|it| it.kind == IntegrityFault) {
+                let step = "Keep its directory, and follow the steps of two-histories";
+                *fault = Finding::new(fault.kind, fault.node, &fault.cause, step);
+            }
             return sorted(causes);
         }
         // Each side of a failed handshake raises an alarm. The links show which node is at fault.
@@ -46,6 +50,7 @@ impl Survey {
         if causes.iter().all(|cause| cause.severity() == Severity::Warning) {
             causes.extend(idle_voters(&links));
         }
+        causes.extend(self.unexplained_voters(&links, &causes));
         let all = sorted(causes);
         let mut causes: Vec<_> =
             all.iter().filter(|it| !self.is_symptom(it, &all)).cloned().collect();
@@ -59,6 +64,29 @@ impl Survey {
             is_same
         });
         causes
+    }
+
+    /// Reports the voters that the leader misses, where no known cause explains that.
+    fn unexplained_voters(&self, links: &Links<'_>, causes: &[Finding]) -> Vec<Finding> {
+        if causes.iter().any(|it| it.severity() == Severity::Alarm) {
+            return Vec::new();
+        }
+        let alarms = self.views().flat_map(|(_, view)| reported(view));
+        let mut missed = Vec::from_iter(alarms.filter(|it| it.kind == FindingKind::VoterDown));
+        // A voter under repair may fetch without its id.
+        missed.retain(|it| {
+            !causes.iter().any(|c| (c.kind, c.node) == (FindingKind::UnderRepair, it.node))
+        });
+        let voters = links.leader.map(QuorumDescription::voters).unwrap_or_default();
+        for id in voters.ids().filter(|id| voters.live_ids().all(|live| live != *id)) {
+            let cause = format!("voter {id} is not known to keep up with the leader");
+            let step = "Stop no other voter. `quorate quorum describe` shows its progress";
+            let is_named = causes.iter().any(|it| it.node == id);
+            missed.extend(
+                (!is_named).then(|| Finding::new(FindingKind::LaggingVoter, id, &cause, step)),
+            );
+        }
+        missed
     }
 
     fn is_symptom(&self, finding: &Finding, all: &[Finding]) -> bool {
@@ -80,6 +108,7 @@ impl Survey {
             // A node with a new disk is not the retired voter that it reports.
             ReplacedDirectory => !self.is_local && own(&[RetiredVoter]),
             VoterDown => own(&[RetiredVoter]),
+            LaggingVoter => own(&[RetiredVoter, IntegrityFault, ChangedVoterList, UnderRepair]),
             StalledApply => own(&[StalledDisk]),
             NeverCampaigns => own(&[ElectionBlocked]),
             AwaitingBootstrap => any(&[

@@ -5,7 +5,7 @@ use quorate_wire::message::{
     PartitionCount,
 };
 
-use super::{Finding, FindingKind, format_age, sorted};
+use super::{Finding, FindingKind, described, format_age, sorted};
 use crate::join_ids;
 
 /// The most brokers that one message names, and the most findings about rejected brokers.
@@ -30,9 +30,11 @@ pub(crate) fn findings(health: &ClusterHealth) -> Vec<Finding> {
     let mut findings: Vec<_> = rejections().take(MAX_LISTED).map(rejected).collect();
     let mut down = health.down.clone();
     down.retain(|id| findings.iter().all(|finding| finding.node != *id));
+    findings.extend(health.alarms.iter().map(described));
     findings.extend((!down.is_empty()).then(|| fenced(&down, failed_login(health))));
     findings.extend((health.offline_count > 0).then(|| offline(health)));
-    findings.extend(health.under_min_isr.iter().filter(|it| it.count > 0).map(under_min_isr));
+    let unwritable = health.under_min_isr.iter().filter(|it| it.count > 0);
+    findings.extend(unwritable.map(|it| under_min_isr(health, it)));
     findings.extend((health.suspended_count > 0).then(|| suspended(health)));
     findings.extend(health.moves.iter().filter(|it| !it.problem.is_empty()).map(|plan| {
         if plan.state.is_empty() {
@@ -62,6 +64,10 @@ pub(crate) fn facts(health: &ClusterHealth, has_active_broker: bool) -> Vec<Stri
         failed_login(health).filter(|_| !has_active_broker && health.down.is_empty())
     {
         facts.push(format!("no broker is active, and {login}"));
+    }
+    if let Some(all) = health.under_replicated.as_ref().filter(|it| it.count > 0) {
+        let (count, names) = (all.count, some(&all.examples, all.count));
+        facts.push(format!("partitions that lack a copy at present: {count} ({names})"));
     }
     for plan in health.moves.iter().filter(|it| !it.state.is_empty() && it.problem.is_empty()) {
         let waits = plan.waits.iter().map(|wait| format!("; {}", wait.example));
@@ -119,7 +125,7 @@ fn when(rejection: &Rejection) -> String {
 }
 
 fn fenced(ids: &[i32], login: Option<String>) -> Finding {
-    let mut cause = format!("{} fenced and silent, with replicas out of service", are(ids));
+    let mut cause = format!("{} fenced, with replicas out of service", are(ids));
     let mut step = "Start each broker that is stopped, or read its log. To retire one, first move \
                     its replicas with `quorate broker drain`"
         .to_owned();
@@ -145,26 +151,36 @@ fn offline(health: &ClusterHealth) -> Finding {
             "{cause}; all brokers of {names} run, but no replica is known to have the data, as \
              after a log directory was replaced or merged into another"
         );
-        let compare = "Compare the copies of each such partition, and request its unclean election \
-                       while only the broker with the longest copy runs; see \"Partitions without a \
-                       candidate\" in the troubleshooting guide";
+        let compare = "Compare the copies of the partitions whose brokers all run";
         start = match health.without_candidate.len() < health.offline.len() {
             true => format!("{start}. {compare}"),
             false => compare.to_owned(),
         };
     }
-    let step = format!("{start}. An unclean election can lose acknowledged messages");
+    let step = format!(
+        "{start}. `quorate topic elect` shows the remaining copies and elects the best, which \
+         can lose acknowledged messages"
+    );
     Finding::new(FindingKind::OfflinePartitions, -1, &cause, &step)
 }
 
-fn under_min_isr(PartitionCount { count, examples, .. }: &PartitionCount) -> Finding {
+fn under_min_isr(
+    health: &ClusterHealth,
+    PartitionCount { count, examples, .. }: &PartitionCount,
+) -> Finding {
     let cause = format!(
         "partitions below their minimum ISR: {count} ({}); they reject acks=all writes",
         some(examples, *count)
     );
-    let step = "Start the brokers that are stopped, and stop no other. `quorate metadata \
-                partitions --under-replicated` shows the missing replicas";
-    Finding::new(FindingKind::UnderMinIsr, -1, &cause, step)
+    let first = match health.down.is_empty() && health.stopped.is_empty() {
+        true => "Find out why running brokers are out of sync",
+        false => "Start the brokers that are stopped",
+    };
+    let step = format!(
+        "{first}, and stop no other. `quorate metadata partitions --under-replicated` shows the \
+         missing replicas"
+    );
+    Finding::new(FindingKind::UnderMinIsr, -1, &cause, &step)
 }
 
 fn suspended(health: &ClusterHealth) -> Finding {
@@ -208,7 +224,7 @@ mod tests {
         let mut health = ClusterHealth::default();
         health.offline.push("t-0".to_owned());
         let advice = |health: &ClusterHealth| {
-            ["Bring back", "the longest copy"].map(|part| offline(health).message.contains(part))
+            ["Bring back", "Compare the copies"].map(|part| offline(health).message.contains(part))
         };
         assert_eq!(advice(&health), [true, false]);
         health.without_candidate.push("t-0".to_owned());

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use quorate_admin::{Connection, Connector, ErrorKind};
+use quorate_admin::{Connection, Connector, ErrorKind, Finding, FindingKind, diagnose_node};
 use quorate_core::Endpoint;
 use quorate_core::message::QuorumDescription;
+use quorate_wire::message::DescribeReplicaResponse;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -31,12 +32,27 @@ pub(super) struct Progress {
 pub(super) struct Remote {
     received: Instant,
     epoch: i32,
-    voters: Vec<Progress>,
+    pub(super) voters: Vec<Progress>,
+    /// Its findings about voters and spares. A Java leader has none.
+    pub(super) findings: Vec<Finding>,
+    pub(super) status_page: Option<Endpoint>,
 }
 
 impl Remote {
-    pub(super) fn voters_in(&self, epoch: i32) -> Option<Vec<Progress>> {
-        (self.epoch == epoch && self.received.elapsed() < MAX_AGE).then(|| self.voters.clone())
+    pub(super) fn is_current(&self, epoch: i32) -> bool {
+        self.epoch == epoch && self.received.elapsed() < MAX_AGE
+    }
+
+    /// The view has details that need a login, so only some kinds of finding are taken.
+    fn add_view(&mut self, leader: &Endpoint, view: &DescribeReplicaResponse) {
+        use FindingKind::*;
+        let shown = [VoterDown, LaggingVoter, StuckVoter, MissingPoolMember, NoFitSpare];
+        self.findings = diagnose_node(view);
+        self.findings.retain(|it| shown.contains(&it.kind));
+        let page = view.diagnostics().and_then(|it| it.settings?.status_page).map(|it| {
+            Endpoint::new(if it.host.is_empty() { &leader.host } else { &it.host }, it.port)
+        });
+        self.status_page = page.filter(|it| leader.is_loopback() || !it.is_loopback());
     }
 }
 
@@ -52,7 +68,7 @@ pub(super) fn local(quorum: &QuorumDescription, log_end: i64) -> Vec<Progress> {
     voters.collect()
 }
 
-/// Sends a DescribeQuorum to the `leader` after each of the `views`, at a limited rate.
+/// Asks the `leader` after each of the `views`, at a limited rate.
 pub(super) async fn follow(
     connector: Connector,
     leader: watch::Receiver<Option<Endpoint>>,
@@ -68,11 +84,17 @@ pub(super) async fn follow(
                 Some((_, connection)) => connection,
                 None => Connection::open_with(&connector, &endpoint, REQUEST_TIMEOUT).await?,
             };
-            connection.describe_quorum().await.map(|description| (connection, description))
+            let mut found = connection.describe_quorum().await?.as_ref().map(remote);
+            match connection.describe_replica().await {
+                Ok(view) => found.iter_mut().for_each(|it| it.add_view(&endpoint, &view)),
+                Err(error) if error.kind() == ErrorKind::Unsupported => {}
+                Err(error) => return Err(error),
+            }
+            Ok((connection, found))
         };
         match describe.await {
-            Ok((connection, description)) => {
-                results.send_replace(description.as_ref().map(remote));
+            Ok((connection, found)) => {
+                results.send_replace(found);
                 open = Some((endpoint, connection));
             }
             Err(error) if error.kind() == ErrorKind::Denied => {
@@ -104,5 +126,11 @@ fn remote(description: &quorate_admin::QuorumDescription) -> Remote {
             last_caught_up: age(voter.last_caught_up_timestamp),
         }
     });
-    Remote { received: Instant::now(), epoch: partition.leader_epoch, voters: voters.collect() }
+    Remote {
+        received: Instant::now(),
+        epoch: partition.leader_epoch,
+        voters: voters.collect(),
+        findings: Vec::new(),
+        status_page: None,
+    }
 }

@@ -62,8 +62,10 @@ pub(super) struct Sample {
     pub(super) overview: Option<Arc<Overview>>,
     pub(super) overview_age: Duration,
     pub(super) findings: Vec<Finding>,
-    /// The findings about brokers, topics and settings. They affect neither readiness nor metrics.
+    /// The findings about brokers, topics and settings, and the leader's about voters. They do not
+    /// affect readiness.
     pub(super) cluster_findings: Vec<Finding>,
+    pub(super) leader_page: Option<Endpoint>,
     /// Empty unless this node leads, or has just asked the leader.
     pub(super) voters: Vec<Progress>,
     pub(super) lag_history: VecDeque<Arc<LagPoint>>,
@@ -72,6 +74,16 @@ pub(super) struct Sample {
     pub(super) revocation: Vec<(String, RevocationReport)>,
     /// Empty unless Kafka's metrics are served.
     pub(super) history: History,
+}
+
+impl Sample {
+    /// All findings for the page and the metrics, the most serious first.
+    pub(super) fn all_findings(&self) -> Vec<&Finding> {
+        let mut all = Vec::from_iter(self.findings.iter().chain(&self.cluster_findings));
+        all.sort_by_key(|it| (std::cmp::Reverse(it.severity()), it.kind, it.node));
+        all.dedup_by_key(|it| (it.kind, it.node));
+        all
+    }
 }
 
 /// The lag of each voter whose progress was known at one time.
@@ -130,20 +142,23 @@ impl Sampler {
             sources.connector.clone(),
             addresses,
             views.clone(),
+            self.samples.subscribe(),
             compared,
         ));
         tokio::spawn(progress::follow(sources.connector.clone(), leaders, views, results));
         while let Some(node) = self.request(&sources).await {
             leader.send_replace(node.raft.responding_leader.clone());
             let mut sample = self.sample(&sources);
-            sample.voters = match (&node.raft.quorum, &node.raft.responding_leader) {
-                (Some(quorum), _) => progress::local(quorum, node.view.log_end_offset),
-                (None, Some(_)) => {
-                    let remote = remote.borrow();
-                    remote.as_ref().and_then(|it| it.voters_in(node.view.epoch)).unwrap_or_default()
-                }
-                (None, None) => Vec::new(),
-            };
+            if let Some(quorum) = &node.raft.quorum {
+                sample.voters = progress::local(quorum, node.view.log_end_offset);
+            } else if let Some(remote) = &*remote.borrow()
+                && node.raft.responding_leader.is_some()
+                && remote.is_current(node.view.epoch)
+            {
+                sample.voters.clone_from(&remote.voters);
+                sample.cluster_findings.clone_from(&remote.findings);
+                sample.leader_page.clone_from(&remote.status_page);
+            }
             sample.voters.truncate(MAX_VOTERS);
             sample.findings = diagnose_node(&node.view);
             sample.not_live = health::not_live(&node);
@@ -153,7 +168,9 @@ impl Sampler {
             // The metadata of a node that is not ready can be old.
             if let Some(overview) = sample.overview.as_ref().filter(|_| sample.not_ready.is_none())
             {
-                sample.cluster_findings = public_cluster_findings(&overview.health, &node.view);
+                sample
+                    .cluster_findings
+                    .extend(public_cluster_findings(&overview.health, &node.view));
             }
             sample.cluster_findings.extend(settings::current(&comparison.borrow()));
             let listeners = node.view.voters.iter().filter_map(|voter| {

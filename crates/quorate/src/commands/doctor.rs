@@ -14,14 +14,15 @@ use crate::client::{self, Bootstrap, Security};
 use crate::failure::{Failure, fail_silently_if};
 use crate::progress::printer;
 use crate::terminal::{note, say};
+use crate::units::count;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Finds out what is wrong with a running quorum, and what to do next.
 ///
 /// It asks every controller for its state, has each try to connect to the other voters, and prints
-/// the root causes, including offline partitions, fenced or rejected brokers, and settings that
-/// differ between voters. It needs no leader and changes nothing. Kafka controllers report fewer details.
+/// what keeps a voter, a broker or a partition from working, and settings that differ between
+/// voters. It needs no leader and changes nothing. Kafka controllers report fewer details.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -129,10 +130,9 @@ fn print(
         let verdict = if is_healthy { "No problems found. " } else { "" };
         let (id, epoch) = (leader.partition.leader_id, leader.partition.leader_epoch);
         let (live, all) = (leader.voters().live(), leader.voters().size());
-        say(
-            out,
-            &format!("{verdict}Node {id} leads epoch {epoch}, with {live} of {all} voters active."),
-        )?;
+        let state = format!("Node {id} leads epoch {epoch}, with {live} of {all} voters active.");
+        let scope = is_healthy.then(|| format!(" Checked: {}.", checked(diagnosis).join(", ")));
+        say(out, &format!("{verdict}{state}{}", scope.unwrap_or_default()))?;
     } else if is_one_quorum && !diagnosis.survey.nodes.is_empty() {
         say(out, "No leader responds.")?;
     }
@@ -149,6 +149,13 @@ fn print(
     }
     diagnosis.information.iter().try_for_each(|text| say(out, &format!("Info: {text}")))?;
     diagnosis.notes.iter().try_for_each(|text| say(out, &format!("Note: {text}")))
+}
+
+fn checked(diagnosis: &Diagnosis) -> Vec<String> {
+    let all = diagnosis.checked.into_iter().flat_map(|it| [(it.0, "broker"), (it.1, "partition")]);
+    let all = all.map(|(number, noun)| count(number.unsigned_abs().into(), noun));
+    let quorum = (!diagnosis.survey.nodes.is_empty()).then(|| "the quorum".to_owned());
+    quorum.into_iter().chain(all).collect()
 }
 
 fn as_json(diagnosis: &Diagnosis, logs: Option<&LogComparison>, is_complete: bool) -> Value {
@@ -179,6 +186,7 @@ fn as_json(diagnosis: &Diagnosis, logs: Option<&LogComparison>, is_complete: boo
         "leaderId": leader.as_ref().map_or(-1, |leader| leader.partition.leader_id),
         "findings": causes.iter().map(findings::as_json).collect::<Vec<_>>(),
         "nodes": reached.chain(silent).collect::<Vec<_>>(),
+        "checked": checked(diagnosis),
         "notes": notes,
         "information": information,
         "brokers": brokers.as_ref().map(|all| all.iter().map(broker::as_json).collect::<Value>()),

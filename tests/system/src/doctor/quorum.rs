@@ -13,7 +13,7 @@ use crate::case::Stage;
 
 /// The kinds that a start, an election or an overloaded machine can cause for a while. Any other
 /// unexpected kind fails a case at once.
-pub(super) const TRANSIENT: [&str; 10] = [
+pub(super) const TRANSIENT: [&str; 11] = [
     "stalled-disk",
     "stalled-apply",
     "no-leader",
@@ -22,6 +22,7 @@ pub(super) const TRANSIENT: [&str; 10] = [
     "voter-down",
     "majority-down",
     "stuck-voter",
+    "lagging-voter",
     "one-way-partition",
     "network-partition",
 ];

@@ -291,3 +291,47 @@ tests:
       - expr: *firing
         eval_time: 11m
         exp_samples: [{labels: '{alertname="QuorateCertificateExpiring"}', value: 1}]
+  - name: a stalled broker
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_ready{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_controller_active{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_finding{job="quorate",instance="a",code="stalled-broker",subject="11"}', values: 1x90}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6m
+        exp_samples: [{labels: '{alertname="QuorateImpairedBroker"}', value: 1}]
+  - name: a finding without a rule of its own
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_ready{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_controller_active{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_finding{job="quorate",instance="a",code="stalled-moves",subject="11"}', values: 1x90}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6m
+        exp_samples: [{labels: '{alertname="QuorateFinding"}', value: 1}]
+  - name: a standby's finding
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_ready{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_controller_active{job="quorate",instance="a"}', values: 0x90}
+      - {series: 'quorate_finding{job="quorate",instance="a",code="under-replicated",subject="11"}', values: 1x90}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6m
+        exp_samples: []
+  - name: no space for two snapshots
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_ready{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_storage_free_bytes{job="quorate",instance="a"}', values: 400000000x90}
+      - {series: 'quorate_snapshot_created_bytes{job="quorate",instance="a"}', values: 100000000x90}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6m
+        exp_samples: [{labels: '{alertname="QuorateLowDiskSpace"}', value: 1}]

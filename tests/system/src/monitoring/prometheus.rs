@@ -11,14 +11,14 @@ use serde_json::{Value, json};
 use super::quorum::{CLIENT, Listeners, get, json};
 use crate::step::root;
 
-pub(super) const JOB: &str = "quorate";
+pub(crate) const JOB: &str = "quorate";
 
-pub(super) struct Prometheus {
+pub(crate) struct Prometheus {
     process: Process,
     url: String,
 }
 
-pub(super) fn shipped(name: &str) -> PathBuf {
+pub(crate) fn shipped(name: &str) -> PathBuf {
     root().join("packaging/monitoring").join(name)
 }
 
@@ -44,7 +44,7 @@ impl Prometheus {
     }
 
     /// `job` is an entry of `scrape_configs`.
-    pub(super) fn start_job(
+    pub(crate) fn start_job(
         dir: &Path,
         job: &Value,
         alerts: &Path,
@@ -71,7 +71,7 @@ impl Prometheus {
     }
 
     /// Returns the values of an instant query that are numbers.
-    pub(super) fn values(&mut self, query: &str) -> Result<Vec<f64>> {
+    pub(crate) fn values(&mut self, query: &str) -> Result<Vec<f64>> {
         self.process.check()?;
         let request = CLIENT.get(format!("{}/api/v1/query", self.url)).query("query", query);
         let response = json(request.call()?).with_context(|| query.to_owned())?;

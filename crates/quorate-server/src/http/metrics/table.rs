@@ -55,11 +55,14 @@ const HEALTH: &[Metric] = metrics! {
     "1 if the Raft thread responds. While it is 0, the Raft and storage metrics are absent."
     => Gauge(|s| flag(s.node.is_some()));
     quorate_alarms []
-    "The number of this node's findings, as in quorate doctor."
+    "The number of this node's findings about the quorum. Those about brokers and topics are only in quorate_finding."
     => Gauge(|s| node(s).map(|_| s.findings.len() as f64));
     quorate_alarm []
     "The number of this node's findings of one kind."
     => Family(&["code", "severity"], alarms);
+    quorate_finding []
+    "1 for each finding on the status page, about the quorum, brokers, topics or settings. The subject is the id of the affected node, or -1. The active controller has the complete list."
+    => Family(&["code", "severity", "subject"], findings);
     quorate_certificate_expiry_timestamp_seconds []
     "The earliest expiry in a listener's key store or trust store. The listener outbound stands for connections to other controllers."
     => Family(&["listener", "store"], certificates);
@@ -169,7 +172,7 @@ const CONTROLLER: &[Metric] = metrics! {
     "1 if the probe of an unfenced broker is connected. While it is 0, a crash of the broker takes seconds longer to notice. Active controller only."
     => Family(&["broker"], |s| broker_flags(s, |it| status::is_probed(s, it)));
     quorate_controller_early_fencings_total []
-    "The brokers that this node fenced before their sessions ended, by evidence: refused, disconnected or silent."
+    "The brokers that this node fenced before their sessions ended, by evidence: refused, disconnected, silent or stalled."
     => Counters(&["evidence"], early_fencings);
     quorate_controller_false_fencings_total []
     "The early fencings after which the broker turned out to be alive."
@@ -186,6 +189,9 @@ const CONTROLLER: &[Metric] = metrics! {
     quorate_controller_under_min_isr_partitions []
     "The number of partitions that have a leader, but fewer in-sync replicas than their minimum. It lags by up to 20 seconds for each million partitions."
     => Gauge(|s| counts(s).and(Some(overview(s)?.health.under_min_isr.as_ref()?.count.into())));
+    quorate_controller_under_replicated_partitions []
+    "The number of partitions that have a leader, but lack an in-sync replica. Replicas that a reassignment is adding do not count. It lags like the previous metric."
+    => Gauge(|s| counts(s).and(Some(overview(s)?.health.under_replicated.as_ref()?.count.into())));
     quorate_controller_imbalanced_partitions [CONTROLLER "PreferredReplicaImbalanceCount" Current]
     "The number of partitions that are not led by their preferred replica. It includes those whose preferred replica is demoted."
     => Gauge(|s| counts(s).and(Some(overview(s)?.imbalanced_partitions as f64)));
@@ -476,6 +482,11 @@ fn alarms(sample: &Sample) -> Option<Vec<Series>> {
         *counts.entry(labels.to_vec()).or_default() += 1.0;
     }
     Some(counts.into_iter().collect())
+}
+
+fn findings(sample: &Sample) -> Option<Vec<Series>> {
+    let all = sample.all_findings().into_iter();
+    Some(all.map(|it| one([it.kind.code(), status::severity(it), &it.node.to_string()])).collect())
 }
 
 fn certificates(sample: &Sample) -> Option<Vec<Series>> {

@@ -35,6 +35,7 @@
  * @property {number} topics
  * @property {number} partitions
  * @property {number} offlinePartitions
+ * @property {number | null} underReplicatedPartitions
  *
  * @typedef {object} Plan
  * @property {string} kind
@@ -59,8 +60,10 @@
  * @property {string | null} clusterId
  * @property {string | null} role
  * @property {number | null} leaderId
- * @property {number | null} leaderEpoch
- * @property {number | null} highWatermark
+ * @property {string} verdict
+ * @property {string[]} notChecked
+ * @property {number | null} toleratedFailures
+ * @property {string | null} leaderPage
  * @property {{severity: string, message: string}[]} findings
  * @property {Voter[]} voters
  * @property {Counts | null} counts
@@ -393,19 +396,46 @@ function setBanner(tone, verdict, reason) {
   document.title = `${verdict} · Quorate ${byId("node").textContent}`;
 }
 
+/**
+ * Counts the partitions that lack a leader or a copy.
+ * @param {Status} status
+ */
+function endangered({ counts }) {
+  if (!counts || counts.underReplicatedPartitions === null) return null;
+  return counts.offlinePartitions + counts.underReplicatedPartitions;
+}
+
+/** @param {Status} status */
+function renderVerdict(status) {
+  const { verdict, notChecked, leaderPage } = status;
+  const reason = status.reason?.message;
+  const attention = "This node is ready, but the cluster needs attention.";
+  if (reason !== undefined) {
+    setBanner("bad", "Not ready", reason.charAt(0).toUpperCase() + reason.slice(1));
+  } else if (verdict === "alarm") {
+    setBanner("bad", "Alarm", attention);
+  } else if (verdict === "warning") {
+    setBanner("warning", "Warning", attention);
+  } else if (verdict !== "healthy") {
+    setBanner("", "Checking", "This node has not counted the partitions yet.");
+  } else if (endangered(status)) {
+    setBanner("accent", "Waiting for replicas", "Some are out of sync, as during a restart.");
+  } else {
+    const title = notChecked.length > 0 ? "No problems seen" : "Healthy";
+    setBanner("good", title, "The quorum commits, and each partition has its leader and copies.");
+  }
+  byId("scope").hidden = notChecked.length === 0;
+  setText("unchecked", `Only the leader knows about: ${notChecked.join("; ")}.`);
+  byId("leader-page").hidden = !leaderPage;
+  if (leaderPage) byId("leader-page").setAttribute("href", `http://${leaderPage}/`);
+}
+
 /** @param {Status} status */
 function render(status) {
   const reason = status.reason?.message;
   setText("node", `node ${status.nodeId}`);
   setText("identity", `cluster ${status.clusterId ?? UNKNOWN} · version ${status.version}`);
-  if (reason !== undefined) {
-    setBanner("bad", "Not ready", reason.charAt(0).toUpperCase() + reason.slice(1));
-  } else if (status.findings.length === 0) {
-    setBanner("good", "Ready", "In a committing quorum and caught up.");
-  } else {
-    const tone = status.findings.some((it) => it.severity === "alarm") ? "bad" : "warning";
-    setBanner(tone, "Ready", "This node works, but the cluster needs attention.");
-  }
+  renderVerdict(status);
   const findings = status.findings.filter(({ message }) => !reason?.includes(message));
   setChildren(
     "findings",
@@ -414,8 +444,8 @@ function render(status) {
   setText("role", status.role ?? UNKNOWN);
   const leader = hasLeader(status) ? `node ${status.leaderId}` : "none";
   setText("leader", status.role ? leader : UNKNOWN);
-  setText("epoch", number(status.leaderEpoch));
-  setText("committed", number(status.highWatermark));
+  setText("tolerated", number(status.toleratedFailures));
+  setText("endangered", number(endangered(status)));
   renderVoters(status);
   renderChart(status);
   renderMetadata(status);

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use quorate_admin::{Severity, block_on};
+use quorate_admin::{FindingKind, block_on};
 use quorate_offline::clock;
 
 use super::report::Report;
@@ -58,10 +58,12 @@ pub(crate) fn run(
     let mut findings = survey.findings(account.as_ref());
     let cluster = block_on(async { Ok(admin.examine_cluster(&survey, account.as_ref()).await) })?;
     // Scripts wait for empty `findings` between restarts, when these warnings are normal. A small
-    // ISR is no reason to keep a controller running either.
-    let (warnings, alarms): (Vec<_>, Vec<_>) = cluster.findings.into_iter().partition(|it| {
-        it.severity() == Severity::Warning || it.kind == quorate_admin::FindingKind::UnderMinIsr
+    // ISR or an impaired broker is no reason to keep a controller running either.
+    let (alarms, mut warnings): (Vec<_>, Vec<_>) = cluster.findings.into_iter().partition(|it| {
+        matches!(it.kind, FindingKind::OfflinePartitions | FindingKind::RejectedBroker)
     });
+    let causes = survey.causes(account.as_ref()).into_iter();
+    warnings.extend(causes.filter(|it| it.kind == FindingKind::LaggingVoter));
     findings.extend(alarms);
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity()));
     let mut report = Report::new(&survey, account.as_ref(), &findings);
