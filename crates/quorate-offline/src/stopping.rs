@@ -1,6 +1,8 @@
-//! The partitions that would stop taking writes without some brokers.
+//! The partitions, and the quorum, that would stop taking writes without some brokers.
 
+use quorate_admin::Voters;
 use quorate_metadata::{BROKER_RESOURCE, Metadata, NO_LEADER, TOPIC_RESOURCE};
+use quorate_server::is_replica_lost;
 use serde::Serialize;
 
 const MAX_LISTED: usize = 10_000;
@@ -11,11 +13,15 @@ const MAX_LISTED: usize = 10_000;
 pub struct Impact {
     /// Those that would fare better with all their other replicas in sync.
     pub blocking: Partitions,
-    /// Those that have too few replicas on other brokers. A partition can be in both lists.
+    /// Those that have too few replicas in working directories of other registered brokers. A
+    /// partition can be in both lists.
     pub unavoidable: Partitions,
     /// The number of partitions that would stay writable with one copy, but usually keep more.
     #[doc(hidden)]
     pub single_copies: u64,
+    /// Like `single_copies`, where the other replicas are lost, so that waiting does not help.
+    #[doc(hidden)]
+    pub lasting_single_copies: u64,
     /// Whether the minimum ISR of a partition was unknown.
     pub has_assumed: bool,
 }
@@ -45,6 +51,32 @@ pub struct Affected {
     pub remaining_isr: Vec<i32>,
     /// Its minimum ISR, capped by the number of replicas.
     pub min_isr: usize,
+}
+
+/// The loss of the quorum's majority, where brokers are also voters.
+#[doc(hidden)]
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct QuorumLoss {
+    /// The live voters that would remain.
+    pub remaining: Vec<i32>,
+    /// The number of voters that are needed.
+    pub majority: usize,
+    /// Whether too few would remain even if all others were live.
+    pub unavoidable: bool,
+}
+
+impl QuorumLoss {
+    /// The `silent` voters count as down.
+    pub fn of(voters: &Voters, stopping: &[i32], silent: &[i32]) -> Option<QuorumLoss> {
+        let (stays, majority) = (|id: &i32| !stopping.contains(id), voters.majority());
+        let others = voters.ids().filter(stays).count();
+        let remaining =
+            Vec::from_iter(voters.live_ids().filter(|id| stays(id) && !silent.contains(id)));
+        let is_lost = others < voters.size() && remaining.len() < majority;
+        is_lost.then_some(QuorumLoss { remaining, majority, unavoidable: others < majority })
+    }
 }
 
 /// Returns the highest dynamic `min.insync.replicas` that any of `replicas` would apply as the
@@ -96,7 +128,8 @@ impl Impact {
             let others = replicas.iter().filter(|id| !stopping.contains(id));
             // A reassignment can take hours, and the partition has no fewer copies meanwhile.
             let usual = others.clone().filter(|id| !partition.adding_replicas().contains(id));
-            let others = others.count();
+            let can_return = |id: &&i32| !is_replica_lost(metadata, partition, **id);
+            let others = others.filter(can_return).count();
             let add = |list: &mut Partitions| {
                 list.count += 1;
                 list.partitions.extend((list.partitions.len() < MAX_LISTED).then(|| Affected {
@@ -112,8 +145,11 @@ impl Impact {
             }
             if remaining.len() < min_isr.min(others) {
                 add(&mut impact.blocking);
-            } else if remaining.len() == 1 && usual.count() > 1 {
-                impact.single_copies += 1;
+            } else if remaining.len() == 1 && usual.clone().count() > 1 {
+                match usual.filter(can_return).count() > 1 {
+                    true => impact.single_copies += 1,
+                    false => impact.lasting_single_copies += 1,
+                }
             }
         }
         impact

@@ -263,6 +263,38 @@ fn can_stop_separates_missing_replicas_from_lagging_ones() {
 }
 
 #[test]
+fn can_stop_fails_at_its_timeout_and_does_not_wait_for_an_unregistered_broker() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, _brokers) = one_voter(&dir, "");
+    let mut third = FakeBroker::start(&cluster, 13).unwrap();
+    let _fetchers = [11, 12].map(|id| fetch_as(&cluster, id));
+    create(&cluster, "three", &[&[11, 12, 13]]);
+    create(&cluster, "two", &[&[11, 13]]);
+    third.leave(false).unwrap();
+    assert_eq!(can_stop(&cluster, "12 --wait --timeout=2").0, json!([1, 0, 0]));
+    let request = UnregisterBrokerRequest { broker_id: 13, ..Default::default() };
+    assert_eq!(block_on(cluster.admin().send_to_controller(&request)).unwrap().error_code, 0);
+    assert_eq!(can_stop(&cluster, "12 --wait").0, json!([1, 0, 0]));
+    assert_eq!(can_stop(&cluster, "11 --wait --accept-unavoidable").0, json!([0, 0, 2]));
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn a_broker_that_is_also_a_voter_must_leave_a_live_majority() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = three_controllers(&dir).properties(STABLE).start().unwrap();
+    cluster.wait_for_clean_start().unwrap();
+    let _brokers = [1, 2, 3].map(|id| FakeBroker::start(&cluster, id).unwrap());
+    let leader = cluster.wait_for_voters().unwrap().leader;
+    let code = |cluster: &ProcessCluster, args: &str| can_stop(cluster, args).0[0].clone();
+    let codes = ["1 --wait", "1 2 --wait", "1 2 --accept-unavoidable"].map(|it| code(&cluster, it));
+    assert_eq!(codes, [0, 1, 0]);
+    cluster.end(leader % 3 + 1, End::Kill).unwrap();
+    assert_eq!(code(&cluster, &format!("{leader} --accept-unavoidable")), 1);
+    assert_eq!(code(&cluster, &format!("{} --wait", leader % 3 + 1)), 0);
+}
+
+#[test]
 fn can_stop_does_not_wait_for_the_new_replica_of_a_reassignment() {
     let dir = tempfile::tempdir().unwrap();
     let (cluster, _brokers) = one_voter(&dir, "");

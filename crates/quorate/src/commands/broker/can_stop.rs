@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use quorate_admin::{Admin, ErrorKind, block_on, join_ids};
 use quorate_offline::replay::quorum::Mirror;
-use quorate_offline::stopping::{Impact, Partitions};
+use quorate_offline::stopping::{Impact, Partitions, QuorumLoss};
 use serde_json::json;
 
 use crate::client::{self, Controllers};
@@ -24,8 +24,8 @@ const MAX_LINES: usize = 20;
 
 /// Checks that stopping these brokers together keeps every partition writable.
 ///
-/// It names the partitions that would go offline or below their minimum ISR. It changes nothing,
-/// and also works against Java controllers.
+/// It names the partitions that would go offline or below their minimum ISR. Brokers that are
+/// also voters must leave a live majority. It changes nothing, and also works against Java controllers.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Example:
@@ -38,10 +38,10 @@ pub(super) struct Args {
     /// The node ids of the brokers.
     #[arg(required = true, value_name = "ID", value_delimiter = ',', value_parser = clap::value_parser!(i32).range(0..))]
     ids: Vec<i32>,
-    /// Wait until the brokers can stop.
+    /// Wait until the brokers can stop and, where possible, leave two copies. A timeout is a failure.
     #[arg(long)]
     wait: bool,
-    /// Accept the outage of partitions that have too few replicas on other brokers.
+    /// Accept what waiting cannot cure: too few replicas or voters on other nodes.
     #[arg(long)]
     accept_unavoidable: bool,
     /// The min.insync.replicas in the brokers' files, for topics without a dynamic value.
@@ -67,14 +67,23 @@ pub(super) fn run(
 ) -> Result<(), Failure> {
     let admin = client::admin(controllers.bootstrap()?, args.timeout.into())?;
     let deadline = Instant::now() + Duration::from_secs(args.timeout.into());
-    let (mut mirror, mut silences, mut reported) = (Mirror::default(), BTreeMap::new(), 0);
+    let (mut mirror, mut silences, mut reported) = (Mirror::default(), BTreeMap::new(), None);
     loop {
-        let (impact, warnings) = examine(&admin, &mut mirror, &mut silences, args, deadline)?;
-        let is_possible = args.accept_unavoidable || impact.unavoidable.count == 0;
-        let can_stop = is_possible && impact.blocking.count == 0;
+        let (impact, quorum, warnings) =
+            examine(&admin, &mut mirror, &mut silences, args, deadline)?;
         // With a minimum ISR of 1, a rolling restart must still wait for the previous broker.
-        let waiting = impact.blocking.count + impact.single_copies;
-        if waiting == 0 || !is_possible || !args.wait || Instant::now() >= deadline {
+        let [single, lasting] = [impact.single_copies, impact.lasting_single_copies]
+            .map(|count| if args.wait { count } else { 0 });
+        let is_unavoidable = impact.unavoidable.count + lasting > 0
+            || quorum.as_ref().is_some_and(|it| it.unavoidable);
+        let is_possible = args.accept_unavoidable || !is_unavoidable;
+        let awaited = match impact.blocking.count + single {
+            0 if quorum.as_ref().is_none_or(|it| it.unavoidable) => None,
+            0 => Some("the other voters".to_owned()),
+            all => Some(format!("other replicas of {} to be in sync", count(all, "partition"))),
+        };
+        let can_stop = is_possible && awaited.is_none();
+        if can_stop || !is_possible || !args.wait || Instant::now() >= deadline {
             super::warn(&warnings);
             let Impact { blocking, unavoidable, .. } = &impact;
             let object = json!({
@@ -82,19 +91,17 @@ pub(super) fn run(
                 "canStop": can_stop,
                 "blocking": blocking,
                 "unavoidable": unavoidable,
+                "quorum": quorum,
                 "warnings": warnings,
             });
             match args.json {
                 true => say(out, &object.to_string())?,
-                false => print(args, &impact, can_stop, out)?,
+                false => print(args, &impact, quorum.as_ref(), can_stop, out)?,
             }
             return fail_silently_if(!can_stop);
         }
-        if std::mem::replace(&mut reported, waiting) != reported {
-            note(&format!(
-                "waiting for other replicas of {} to be in sync",
-                count(reported, "partition")
-            ));
+        if std::mem::replace(&mut reported, awaited) != reported {
+            note(&format!("waiting for {}", reported.as_deref().unwrap_or_default()));
         }
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -107,7 +114,7 @@ fn examine(
     silences: &mut BTreeMap<(i32, i64), Instant>,
     args: &Args,
     deadline: Instant,
-) -> Result<(Impact, Vec<String>), Failure> {
+) -> Result<(Impact, Option<QuorumLoss>, Vec<String>), Failure> {
     let left = || deadline.saturating_duration_since(Instant::now());
     let admin = admin.clone().with_timeout(left());
     let metadata = mirror.read(&admin, left(), &printer())?;
@@ -116,7 +123,12 @@ fn examine(
         return Err(Failure::new(format!("broker {id} is not registered"))
             .next(format!("the registered brokers are: {known}")));
     }
-    let active: Vec<_> = metadata.brokers().filter(|it| it.is_active()).map(|it| it.id()).collect();
+    let mut active =
+        Vec::from_iter(metadata.brokers().filter(|it| it.is_active()).map(|it| it.id()));
+    let voters = block_on(admin.leader())?.voters();
+    if voters.ids().any(|id| args.ids.contains(&id)) {
+        active.extend(voters.live_ids());
+    }
     let silent = loop {
         match block_on(admin.silent_brokers(active.clone())) {
             Err(error)
@@ -128,6 +140,7 @@ fn examine(
             result => break result?,
         }
     };
+    let quorum = QuorumLoss::of(&voters, &args.ids, &silent);
     let silent = metadata.brokers().filter(|it| silent.contains(&it.id()));
     silences.extend(silent.map(|it| ((it.id(), it.epoch()), Instant::now())));
     // Seconds may have passed.
@@ -139,10 +152,11 @@ fn examine(
     let warning = |id| format!("broker {id} has stopped fetching metadata, so it counts as down");
     let mut warnings = Vec::from_iter(silent.iter().map(warning));
     let impact = Impact::of(&metadata, &args.ids, &silent, args.min_isr.map(usize::from));
-    if impact.single_copies > 0 {
+    let single_copies = impact.single_copies + impact.lasting_single_copies;
+    if single_copies > 0 {
         warnings.push(format!(
             "{} would have only one copy in sync, which a minimum ISR of 1 allows",
-            count(impact.single_copies, "partition")
+            count(single_copies, "partition")
         ));
     }
     if impact.has_assumed {
@@ -153,25 +167,55 @@ fn examine(
                 .to_owned(),
         );
     }
-    Ok((impact, warnings))
+    Ok((impact, quorum, warnings))
 }
 
-fn print(args: &Args, impact: &Impact, can_stop: bool, out: &mut dyn Write) -> Result<(), Failure> {
+fn print(
+    args: &Args,
+    impact: &Impact,
+    quorum: Option<&QuorumLoss>,
+    can_stop: bool,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     let noun = if args.ids.len() == 1 { "broker" } else { "brokers" };
     let verdict = if can_stop { "can stop" } else { "cannot stop" };
     say(out, &format!("{noun} {} {verdict}", join_ids(args.ids.iter().copied())))?;
+    let or_accept = |step| {
+        if args.accept_unavoidable {
+            "accepted".to_owned()
+        } else {
+            format!("{step}, or use --accept-unavoidable")
+        }
+    };
+    if let Some(QuorumLoss { remaining, majority, unavoidable, .. }) = quorum {
+        let step = match unavoidable {
+            true => or_accept("stop fewer voters"),
+            false => "start the other voters, or use --wait".to_owned(),
+        };
+        let left = count(remaining.len() as u64, "live voter");
+        say(
+            out,
+            &format!("the controller quorum would have {left}, but needs {majority}; {step}"),
+        )?;
+    }
+    for (all, step) in [
+        (impact.single_copies, "start the other brokers".to_owned()),
+        (impact.lasting_single_copies, or_accept("replace the lost replicas")),
+    ] {
+        if args.wait && all > 0 {
+            say(out, &format!("{} would have only one copy; {step}", count(all, "partition")))?;
+        }
+    }
     list(
         &impact.blocking,
         "with other replicas out of sync; start their brokers, or use --wait",
         out,
     )?;
-    let step = if args.accept_unavoidable {
-        "accepted"
-    } else if args.ids.len() > 1 {
-        "stop fewer brokers at once, add replicas, or use --accept-unavoidable"
+    let step = or_accept(if args.ids.len() > 1 {
+        "stop fewer brokers at once, add replicas"
     } else {
-        "add replicas, or use --accept-unavoidable"
-    };
+        "add replicas"
+    });
     list(&impact.unavoidable, &format!("with too few replicas on other brokers; {step}"), out)
 }
 
