@@ -10,6 +10,8 @@
 
 pub mod clock;
 pub mod directories;
+#[doc(hidden)]
+pub mod electing;
 mod error;
 pub mod format;
 mod log_dir;

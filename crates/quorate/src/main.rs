@@ -83,7 +83,7 @@ enum Command {
     Moves(commands::moves::Args),
     /// Evens out replicas, leaders and bytes over the brokers, and fills new ones.
     Rebalance(commands::moves::tasks::Rebalance),
-    /// Changes the replication factor of topics.
+    /// Changes the replication factor of topics, and brings offline partitions back.
     Topic(commands::moves::tasks::Topic),
     /// Prints a random UUID to use as a cluster id or a directory id.
     RandomUuid,

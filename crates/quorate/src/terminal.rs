@@ -1,7 +1,7 @@
 //! Line output for all commands. Control characters are escaped here, so that text from peers,
 //! files and records cannot control the terminal or add lines.
 
-use std::io::{self, Write};
+use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write};
 
 use quorate_server::text::escape;
 
@@ -40,4 +40,14 @@ pub(crate) fn table<const N: usize>(
 /// Prints exactly one line on stderr. A closed stderr does not interrupt the command.
 pub(crate) fn note(line: &str) {
     let _ = say(&mut io::stderr(), line);
+}
+
+/// Asks for a confirmation. Without a terminal, there is none.
+pub(crate) fn confirm() -> bool {
+    let mut answer = String::new();
+    if io::stdin().is_terminal() {
+        note("Type yes to continue:");
+        let _ = io::stdin().lock().take(1024).read_line(&mut answer);
+    }
+    answer.trim() == "yes"
 }

@@ -50,6 +50,8 @@ pub(crate) enum Options {
     Demotion,
     /// A rolling restart that only `quorate broker can-stop --wait` paces.
     CanStop,
+    /// `quorate topic elect` brings offline partitions back, under Quorate and Java.
+    Elect,
     /// A reassignment below the minimum ISR keeps its acks=1 messages.
     Reassignment,
     /// Plans of moves: under load and faults, under a Java successor, and their rate.
@@ -90,6 +92,7 @@ pub(crate) fn cases(options: Options) -> Vec<Case> {
         Options::Tools(options) => tools::cases(&options),
         Options::Reassignment => vec![reassignment::case()],
         Options::Demotion => brokers::demotion::cases(),
+        Options::Elect => brokers::elect::cases(),
         Options::CanStop => brokers::can_stop::cases(),
         Options::Moves(options) => moves::cases(&options),
         Options::Inherit(options) => inherit::cases(&options),

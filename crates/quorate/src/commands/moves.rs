@@ -1,6 +1,7 @@
 //! `quorate moves`, and the commands that plan moves.
 
 mod cluster;
+mod elect;
 mod planning;
 mod sizes;
 mod status;

@@ -5,6 +5,7 @@
 
 pub(super) mod can_stop;
 pub(super) mod demotion;
+pub(super) mod elect;
 pub(super) mod upgrade;
 
 use std::collections::BTreeSet;

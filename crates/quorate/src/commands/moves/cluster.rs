@@ -1,16 +1,18 @@
-//! The requests that read and change a cluster's plan.
+//! The requests that read and change a cluster's plan and partitions.
 
 use std::time::{Duration, Instant};
 
+use quorate_admin::log_ends::Name;
 use quorate_admin::{Admin, ErrorKind, block_on};
 use quorate_core::message::ErrorCode;
 use quorate_metadata::Metadata;
+use quorate_offline::electing::name;
 use quorate_offline::replay::quorum::Mirror;
 use quorate_server::balance::{Stage, State, StoredPlan};
 use quorate_wire::message::{
-    AlterPartitionReassignmentsRequest, DescribedPlan, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResource, IncrementalAlterableConfig, ReassignablePartition,
-    ReassignableTopic,
+    AlterPartitionReassignmentsRequest, DescribedPlan, ElectLeadersRequest, ElectLeadersTopic,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResource, IncrementalAlterableConfig,
+    ReassignablePartition, ReassignableTopic,
 };
 use quorate_wire::metadata::ConfigRecord;
 
@@ -21,7 +23,7 @@ use crate::progress::printer;
 use crate::terminal::note;
 
 /// The entries of one request, well below Kafka's limit of 10,000 records.
-const MAX_ENTRIES: usize = 200;
+pub(super) const MAX_ENTRIES: usize = 200;
 
 pub(super) struct Cluster {
     admin: Admin,
@@ -63,6 +65,50 @@ impl Cluster {
         alter(&self.admin, records, validate_only)
     }
 
+    /// Sets the replicas of partitions, or with `None`, cancels their reassignments.
+    pub(super) fn reassign(&self, changes: &[(Name, Option<Vec<i32>>)]) -> Result<(), Failure> {
+        for chunk in changes.chunks(MAX_ENTRIES) {
+            let topics = chunk.iter().cloned().map(|((name, partition_index), replicas)| {
+                let partitions =
+                    vec![ReassignablePartition { partition_index, replicas, ..Default::default() }];
+                ReassignableTopic { name, partitions, ..Default::default() }
+            });
+            let request = AlterPartitionReassignmentsRequest {
+                topics: topics.collect(),
+                ..Default::default()
+            };
+            let response = block_on(self.admin.send_to_controller(&request))?;
+            check(response.error_code, response.error_message)?;
+            for topic in response.responses {
+                for it in topic.partitions.iter().filter(|it| it.error_code != 0) {
+                    let (name, index, error) =
+                        (&topic.name, it.partition_index, ErrorCode(it.error_code));
+                    note(&format!(
+                        "warning: the replicas of {name}-{index} were not changed: {error}"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The caller finds the result for each partition in the metadata.
+    pub(super) fn elect_uncleanly(&self, names: impl Iterator<Item = Name>) -> Result<(), Failure> {
+        const UNCLEAN: i8 = 1;
+        let names = Vec::from_iter(names);
+        let topics = names.chunk_by(|a, b| a.0 == b.0).map(|own| ElectLeadersTopic {
+            topic: own[0].0.clone(),
+            partitions: own.iter().map(|it| it.1).collect(),
+            ..Default::default()
+        });
+        let topic_partitions = Some(topics.collect());
+        let request =
+            ElectLeadersRequest { election_type: UNCLEAN, topic_partitions, ..Default::default() };
+        // A retry would act on a state that nobody has checked.
+        let once = self.admin.clone().with_timeout(Duration::ZERO);
+        check(block_on(once.send_to_controller(&request))?.error_code, None)
+    }
+
     /// Cancels the plan, if there is one, and waits until it is gone.
     pub(super) fn cancel(&mut self) -> Result<Option<Outcome>, Failure> {
         let Some(plan) = self.plan()? else { return Ok(None) };
@@ -92,35 +138,9 @@ impl Cluster {
                     .partition(it.id)
                     .filter(|now| it.stage(Some(*now)) == stage && it.can_revert(*now))?;
                 let replicas = (stage == Stage::Pending).then(|| it.from.clone());
-                let partitions = vec![ReassignablePartition {
-                    partition_index: it.id.index,
-                    replicas,
-                    ..Default::default()
-                }];
-                Some(ReassignableTopic {
-                    name: metadata.topic(it.id.topic)?.name().to_owned(),
-                    partitions,
-                    ..Default::default()
-                })
+                Some((name(&metadata, it.id), replicas))
             });
-            for topics in Vec::from_iter(topics).chunks(MAX_ENTRIES) {
-                let request = AlterPartitionReassignmentsRequest {
-                    topics: topics.to_vec(),
-                    ..Default::default()
-                };
-                let response = block_on(self.admin.send_to_controller(&request))?;
-                check(response.error_code, response.error_message)?;
-                for topic in response.responses {
-                    for it in topic.partitions.iter().filter(|it| it.error_code != 0) {
-                        note(&format!(
-                            "warning: {}-{} was not reverted: {}",
-                            topic.name,
-                            it.partition_index,
-                            ErrorCode(it.error_code)
-                        ));
-                    }
-                }
-            }
+            self.reassign(&Vec::from_iter(topics))?;
         }
         let metadata = self.metadata()?;
         let lists = plan

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::hash::{BuildHasher as _, RandomState};
-use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write};
+use std::io::{Read as _, Write};
 use std::path::{Path, PathBuf};
 
 use quorate_admin::format_age;
@@ -18,7 +18,7 @@ use super::{Flags, now_ms, parse_rate, status};
 use crate::client::Controllers;
 use crate::commands::broker::warn;
 use crate::failure::Failure;
-use crate::terminal::{note, say, table};
+use crate::terminal::{confirm, note, say, table};
 use crate::units::{bytes, count};
 
 #[derive(Debug, clap::Args)]
@@ -154,12 +154,7 @@ impl Options {
     }
 
     fn confirm(&self) -> Result<(), Failure> {
-        let mut answer = String::new();
-        if !self.yes && !self.flags.json && io::stdin().is_terminal() {
-            note("Type yes to continue:");
-            let _ = io::stdin().lock().take(1024).read_line(&mut answer);
-        }
-        if self.yes || answer.trim() == "yes" {
+        if self.yes || (!self.flags.json && confirm()) {
             return Ok(());
         }
         Err(Failure::new("the plan was not confirmed, and nothing was changed")

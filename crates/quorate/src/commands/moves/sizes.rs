@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use quorate_admin::log_dirs::{self, Disks};
-use quorate_admin::{Connector, block_on};
+use quorate_admin::{Connector, Endpoint, block_on};
 use quorate_metadata::Metadata;
 use quorate_server::balance::planner::Layout;
 
@@ -15,7 +15,7 @@ use crate::terminal::note;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Brokers {
-    /// Brokers to ask for the sizes of partitions and disks.
+    /// Brokers to ask about their replicas and disks.
     #[arg(long, global = true, value_name = "HOST:PORT,...", value_delimiter = ',')]
     bootstrap_server: Vec<String>,
     /// Kafka client properties with the TLS and SASL settings for --bootstrap-server.
@@ -31,7 +31,12 @@ impl Brokers {
         !self.bootstrap_server.is_empty()
     }
 
-    pub(super) fn read(&self, metadata: &Metadata) -> Result<Sizes, Failure> {
+    /// Returns the connector and the addresses of the unfenced brokers.
+    pub(super) fn find(
+        &self,
+        metadata: &Metadata,
+        failed: fn(quorate_admin::Error) -> Failure,
+    ) -> Result<(Connector, Vec<(i32, Endpoint)>), Failure> {
         let bootstrap =
             self.bootstrap_server.iter().map(|it| client::parse_endpoint("--bootstrap-server", it));
         let bootstrap = bootstrap.collect::<Result<Vec<_>, _>>()?;
@@ -39,14 +44,7 @@ impl Brokers {
             Some(file) => client::load(file)?.1,
             None => Connector::plaintext(),
         };
-        let failed = |error: quorate_admin::Error| {
-            Failure::new(format!("cannot read the sizes: {}", error.message())).next(
-                "check --bootstrap-server and --broker-config, whose principal needs DESCRIBE on \
-                 the cluster, or leave both out",
-            )
-        };
         let brokers = block_on(log_dirs::brokers(&connector, &bootstrap)).map_err(failed)?;
-        let (mut sizes, mut reported) = (BTreeMap::new(), Instant::now());
         for (id, at) in &brokers {
             let mut listeners =
                 metadata.broker(*id).into_iter().flat_map(|it| &it.record().end_points);
@@ -56,6 +54,20 @@ impl Brokers {
                 ))
                 .next("check that --bootstrap-server names the same cluster"));
             }
+        }
+        Ok((connector, brokers))
+    }
+
+    pub(super) fn read(&self, metadata: &Metadata) -> Result<Sizes, Failure> {
+        let failed = |error: quorate_admin::Error| {
+            Failure::new(format!("cannot read the sizes: {}", error.message())).next(
+                "check --bootstrap-server and --broker-config, whose principal needs DESCRIBE on \
+                 the cluster, or leave both out",
+            )
+        };
+        let (connector, brokers) = self.find(metadata, failed)?;
+        let (mut sizes, mut reported) = (BTreeMap::new(), Instant::now());
+        for (id, at) in &brokers {
             sizes.insert(*id, block_on(log_dirs::disks(&connector, at)).map_err(failed)?);
             if reported.elapsed().as_secs() > 1 {
                 reported = Instant::now();

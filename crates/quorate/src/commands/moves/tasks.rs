@@ -105,6 +105,7 @@ pub(crate) struct Topic {
 
 #[derive(Debug, clap::Subcommand)]
 enum TopicCommand {
+    Elect(super::elect::Elect),
     /// Adds or removes replicas, and spreads them over brokers and racks.
     #[command(after_help = "\
 Example:
@@ -125,7 +126,11 @@ Exit codes: 0 the plan is stored, or nothing has to move; 1 the command failed (
 
 impl Topic {
     pub(crate) fn run(&self, out: &mut dyn Write) -> Result<(), Failure> {
-        let TopicCommand::Replicas { topics, factor, options } = &self.command;
-        options.run(&self.controllers, Task::Factor(topics, usize::from(*factor)), out)
+        match &self.command {
+            TopicCommand::Elect(elect) => elect.run(&self.controllers, out),
+            TopicCommand::Replicas { topics, factor, options } => {
+                options.run(&self.controllers, Task::Factor(topics, usize::from(*factor)), out)
+            }
+        }
     }
 }

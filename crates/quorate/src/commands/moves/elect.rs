@@ -1,0 +1,197 @@
+//! `quorate topic elect`. It uses only Kafka's APIs, so the leader can be Quorate or Java.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+
+use quorate_admin::{ErrorKind, block_on, join_ids, log_ends};
+use quorate_metadata::{Metadata, NO_LEADER, PartitionSet};
+use quorate_offline::electing::{Election, name};
+use serde_json::json;
+
+use super::cluster::{Cluster, MAX_ENTRIES};
+use super::sizes::Brokers;
+use crate::client::Controllers;
+use crate::failure::Failure;
+use crate::terminal::{confirm, note, say};
+use crate::units::count;
+
+/// Brings offline partitions back from their best remaining copy.
+///
+/// It shows each copy, asks, and elects the one with the latest epoch and the longest log. Messages
+/// that this copy lacks are lost, so first try to start the broker that was in sync. It also works
+/// against Java controllers, and is safe to repeat.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Example:
+  quorate topic elect orders --bootstrap-controller c1:9093 --bootstrap-server b2:9092
+
+The command needs DESCRIBE, ALTER and CLUSTER_ACTION on the cluster, and DESCRIBE on the topics.
+
+Exit codes: 0 all partitions have a leader, or with --dry-run, can get one; 1 otherwise.")]
+pub(super) struct Elect {
+    /// The names of the topics [default: all]
+    #[arg(value_name = "TOPIC", value_delimiter = ',')]
+    topics: Vec<String>,
+    /// Accept the loss of these brokers' copies, where they cannot be read.
+    #[arg(long, value_name = "ID,...", value_delimiter = ',')]
+    give_up: Vec<i32>,
+    /// The broker to elect where one copy has the later epoch and another the longer log.
+    #[arg(long, value_name = "ID")]
+    from: Option<i32>,
+    /// Show the copies and the choices, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask before electing. This gives up no broker.
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    brokers: Brokers,
+    /// Print one JSON object instead of text.
+    #[arg(long)]
+    json: bool,
+    /// How long to wait for the active controller, in seconds.
+    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    timeout: u16,
+}
+
+impl Elect {
+    pub(super) fn run(
+        &self,
+        controllers: &Controllers,
+        out: &mut dyn Write,
+    ) -> Result<(), Failure> {
+        if !self.brokers.are_given() {
+            return Err(
+                Failure::new("--bootstrap-server is required").next("name a running broker")
+            );
+        }
+        let mut cluster = Cluster::connect(controllers, self.timeout)?;
+        let mut all = self.survey(&cluster.metadata()?)?;
+        if !self.json {
+            print(&all, out)?;
+        }
+        let mut due = Vec::from_iter(all.iter_mut().filter(|it| it.problem.is_none()));
+        if !self.dry_run && !due.is_empty() {
+            if !self.yes && (self.json || !confirm()) {
+                return Err(Failure::new(
+                    "the elections were not confirmed, and nothing was changed",
+                )
+                .next("--yes elects without asking"));
+            }
+            due.chunks_mut(MAX_ENTRIES).try_for_each(|batch| elect(&mut cluster, batch))?;
+            for it in due.iter().filter(|_| !self.json) {
+                let result = it.problem.as_deref().unwrap_or("elected");
+                say(out, &format!("{}-{}: {result}", it.topic, it.partition))?;
+            }
+        }
+        if self.json {
+            say(out, &json!({ "dryRun": self.dry_run, "partitions": all }).to_string())?;
+        }
+        match all.iter().filter(|it| it.problem.is_some()).count() as u64 {
+            0 => Ok(()),
+            left => Err(Failure::new(format!(
+                "{} cannot be elected; see stdout",
+                count(left, "partition")
+            ))),
+        }
+    }
+
+    /// Reads the copies of the offline partitions from their brokers.
+    fn survey(&self, metadata: &Metadata) -> Result<Vec<Election>, Failure> {
+        if let Some(topic) = self.topics.iter().find(|it| metadata.topic_by_name(it).is_none()) {
+            return Err(Failure::new(format!("topic {topic} does not exist"))
+                .next("`quorate metadata --offline` lists the offline partitions"));
+        }
+        let offline = metadata.partitions_in(PartitionSet::Leaderless, None);
+        let mut offline = BTreeMap::from_iter(offline.map(|it| (name(metadata, it.id()), it)));
+        offline.retain(|(topic, _), _| self.topics.is_empty() || self.topics.contains(topic));
+        let failed = |error: quorate_admin::Error| {
+            Failure::new(format!("cannot read the copies: {}", error.message()))
+                .next("check --bootstrap-server and --broker-config")
+        };
+        let ((connector, brokers), mut ends) =
+            (self.brokers.find(metadata, failed)?, BTreeMap::new());
+        for (id, at) in brokers {
+            let own = offline.iter().filter(|(_, it)| it.replicas().contains(&id));
+            let names = Vec::from_iter(own.map(|(name, _)| name.clone()));
+            if names.is_empty() {
+                continue;
+            }
+            note(&format!("reading {} on broker {id}", count(names.len() as u64, "replica")));
+            match block_on(log_ends::read(&connector, &at, &names)) {
+                // A lack of permission is no reason to give up a copy.
+                Err(error) if error.kind() == ErrorKind::Denied => return Err(failed(error)),
+                result => ends.insert(id, result.map_err(|error| error.message().to_owned())),
+            };
+        }
+        let elections = offline.iter().map(|(name, partition)| {
+            let read = |id| {
+                let all = ends.get(&id).ok_or("the broker is not in service")?.as_ref()?;
+                all.get(name).ok_or("the broker has omitted it")?.map_err(|code| code.to_string())
+            };
+            Election::new(metadata, *partition, read, (&self.give_up, self.from))
+        });
+        Ok(elections.collect())
+    }
+}
+
+/// Puts each chosen replica first, elects it, and restores the order.
+fn elect(cluster: &mut Cluster, batch: &mut [&mut Election]) -> Result<(), Failure> {
+    type Order = fn(&Election) -> Vec<i32>;
+    let mut recheck = |metadata: Metadata, order: Order| {
+        for it in batch.iter_mut().filter(|it| !it.is_unchanged(&metadata, &order(it))) {
+            it.problem =
+                Some("it or its brokers have changed meanwhile; repeat the command".into());
+        }
+        let due = batch.iter().filter(|it| it.problem.is_none()).map(|it| {
+            let new_order = Some(it.election_order()).filter(|new| *new != order(it));
+            ((it.topic.clone(), it.partition), new_order)
+        });
+        Vec::from_iter(due)
+    };
+    note("putting the chosen replicas first");
+    let mut due = recheck(cluster.metadata()?, Election::original_order);
+    due.retain(|(_, new_order)| new_order.is_some());
+    cluster.reassign(&due)?;
+    note("electing them");
+    let due = recheck(cluster.metadata()?, Election::election_order);
+    cluster.elect_uncleanly(due.into_iter().map(|(name, _)| name))?;
+
+    note("restoring the order of the replicas");
+    let (metadata, mut restored) = (cluster.metadata()?, Vec::new());
+    for it in batch {
+        // While a partition is offline, a delayed request could still elect its first replica.
+        let now = metadata.partition(it.id).filter(|now| now.leader() != NO_LEADER);
+        if now.is_some_and(|now| !now.is_reassigning() && now.replicas() == it.election_order())
+            && it.election_order() != it.original_order()
+        {
+            restored.push(((it.topic.clone(), it.partition), Some(it.original_order())));
+        }
+        it.elected = now.map(|now| now.leader()) == it.chosen;
+        it.problem = match now {
+            _ if it.elected => None,
+            Some(now) => Some(format!("broker {} leads instead of the chosen one", now.leader())),
+            None => it.problem.take().or(Some("it is still offline; repeat the command".into())),
+        };
+    }
+    cluster.reassign(&restored)
+}
+
+fn print(all: &[Election], out: &mut dyn Write) -> Result<(), Failure> {
+    for it in all {
+        let choice = it.problem.clone().unwrap_or(format!("elect broker {}", join_ids(it.chosen)));
+        say(out, &format!("{}-{}: {choice}", it.topic, it.partition))?;
+        for copy in &it.copies {
+            let state = match copy.epoch.zip(copy.log_end) {
+                Some((-1, end)) => format!("no records, log end {end}"),
+                Some((epoch, end)) => format!("epoch {epoch}, log end {end}"),
+                None => copy.error.clone().unwrap_or_default(),
+            };
+            let role = if copy.was_in_sync { " (last in sync)" } else { "" };
+            say(out, &format!("  broker {}{role}: {state}", copy.broker))?;
+        }
+    }
+    let caution = "The epochs are estimated from the records' timestamps. The other copies are \
+                   truncated to the elected one, also those that return later.";
+    say(out, if all.is_empty() { "no partition is offline" } else { caution })
+}
