@@ -30,7 +30,7 @@ use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
 pub use self::checkers::CHECKERS;
 use self::cluster::Cluster;
 pub use self::probe::Probe;
-pub use self::scenario::{FENCING, MOVES, SCENARIO};
+pub use self::scenario::{FENCING, IMPAIRED, MOVES, SCENARIO};
 use crate::machine::CLUSTER;
 use crate::plan::Plan;
 use crate::service::Simulation;
@@ -42,15 +42,17 @@ use crate::workload::Workload;
 pub struct Controllers {
     has_early_fencing: bool,
     has_moves: bool,
+    has_failover: bool,
 }
 
 impl Controllers {
-    /// The workload of [`SCENARIO`], [`FENCING`] or [`MOVES`].
+    /// The workload of [`SCENARIO`], [`FENCING`], [`MOVES`] or [`IMPAIRED`].
     #[doc(hidden)]
     pub fn of(scenario: &str) -> Controllers {
         Controllers {
             has_early_fencing: scenario == FENCING.name,
             has_moves: scenario == MOVES.name,
+            has_failover: scenario == IMPAIRED.name,
         }
     }
 

@@ -204,6 +204,8 @@ counters! {
     FalseAlarm "fencing: broker was alive";
     Demoted "fencing: broker demoted";
     DemotedHandover "fencing: demoted leader replaced";
+    StalledFenced "impaired: stalled broker fenced";
+    IsolatedReplaced "impaired: isolated leader replaced";
     PlanStored "moves: plan stored";
     HealingStarted "moves: healing started";
     PlanFinished "moves: plan finished";

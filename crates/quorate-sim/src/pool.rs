@@ -7,7 +7,7 @@ use crate::machine::{endpoint, node_id};
 use crate::plan::Plan;
 
 /// The pool has every node but the last. The plan's number of voters is its count.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Pool {
     /// The number of zones, which the nodes take in turn. With 0, none are configured.
     pub(crate) zones: u8,
@@ -17,22 +17,26 @@ pub(crate) struct Pool {
     pub(crate) dissenters: u8,
     /// Whether the plan gives no reason for a change before the quiet phase.
     pub(crate) stays_unchanged: bool,
+    /// The voter that must be replaced before the quiet phase, as the only change.
+    pub(crate) failing: Option<u8>,
 }
 
 impl Pool {
     pub(crate) fn encode(self) -> u64 {
-        let Pool { zones, has_leader_zone, dissenters, stays_unchanged } = self;
-        u32::from_le_bytes([zones, has_leader_zone.into(), dissenters, stays_unchanged.into()])
-            .into()
+        let Pool { zones, has_leader_zone, dissenters, stays_unchanged, failing } = self;
+        let failing = failing.map_or(0, |node| node + 1);
+        let [leader_zone, unchanged] = [has_leader_zone, stays_unchanged].map(u8::from);
+        u64::from_le_bytes([zones, leader_zone, dissenters, unchanged, failing, 0, 0, 0])
     }
 
     pub(crate) fn decode(bits: u64) -> Pool {
-        let [zones, leader_zone, dissenters, unchanged, ..] = bits.to_le_bytes();
+        let [zones, leader_zone, dissenters, unchanged, failing, ..] = bits.to_le_bytes();
         Pool {
             zones,
             has_leader_zone: leader_zone == 1,
             dissenters,
             stays_unchanged: unchanged == 1,
+            failing: failing.checked_sub(1),
         }
     }
 

@@ -9,6 +9,7 @@ mod default;
 mod dying_connections;
 mod empty_volumes;
 mod failed_sync;
+mod failing_voter;
 mod flipping_partitions;
 mod former_leader;
 mod hand_over;
@@ -163,6 +164,7 @@ pub const ALL: &[Scenario] = &[
     spares::SCENARIO,
     resize::SCENARIO,
     wiped_founder::SCENARIO,
+    failing_voter::SCENARIO,
 ];
 
 /// Finds a scenario by name.

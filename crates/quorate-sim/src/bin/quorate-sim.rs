@@ -86,7 +86,11 @@ fn run(options: &Options) -> Result<Result<String, String>> {
         ([&all[..], &[app::SCENARIO, leases::SCENARIO]].concat(), [&names, app::CHECKERS].concat());
     #[cfg(feature = "controller")]
     let (all, names) = (
-        [&all[..], &[controller::SCENARIO, controller::FENCING, controller::MOVES]].concat(),
+        [
+            &all[..],
+            &[controller::SCENARIO, controller::FENCING, controller::MOVES, controller::IMPAIRED],
+        ]
+        .concat(),
         [&names, controller::CHECKERS].concat(),
     );
     if options.list {
@@ -135,13 +139,14 @@ fn run_scenario(options: &Options, name: &str) -> Result<Result<String, String>>
     if name == app::SCENARIO.name {
         return simulate(options, &app::SCENARIO, &Apps::new(Chain::default, |number| number));
     }
-    if ["controller", "fencing", "moves"].contains(&name) {
+    if ["controller", "fencing", "moves", "impaired"].contains(&name) {
         #[cfg(feature = "controller")]
         return simulate(
             options,
             match name {
                 "fencing" => &controller::FENCING,
                 "moves" => &controller::MOVES,
+                "impaired" => &controller::IMPAIRED,
                 _ => &controller::SCENARIO,
             },
             &Controllers::of(name),

@@ -60,6 +60,10 @@ pub(super) struct Outages {
     pub(super) metadata: Micros,
     pub(super) replication: Micros,
     pub(super) directory: Micros,
+    /// It can neither append nor copy messages.
+    pub(super) writes: Micros,
+    /// Its followers cannot reach it.
+    pub(super) listener: Micros,
 }
 
 #[derive(Debug, Default)]

@@ -3,6 +3,7 @@
 mod brokers;
 mod commits;
 mod faults;
+mod impaired;
 mod network;
 mod quiet;
 
@@ -61,6 +62,7 @@ pub(super) struct Cluster {
     absent: Option<usize>,
     /// Present with early fencing.
     appearances: Option<Appearances>,
+    impairments: Vec<impaired::Record>,
     admin: Admin,
     history: History,
     prefix: AppendPrefix,
@@ -79,7 +81,7 @@ enum Timer {
 
 impl Cluster {
     pub(super) fn new(plan: &Plan, seed: u64, workload: super::Controllers) -> Cluster {
-        let super::Controllers { has_early_fencing, has_moves } = workload;
+        let super::Controllers { has_early_fencing, has_moves, has_failover } = workload;
         let mut random = Random::new(seed);
         let mut settings = Settings::draw(&mut random);
         if has_early_fencing {
@@ -87,6 +89,9 @@ impl Cluster {
         }
         if has_moves {
             settings = settings.with_moves(&mut random);
+        }
+        if has_failover {
+            settings = settings.with_failover(plan.quiet_at == super::scenario::CALM, &mut random);
         }
         let (reporter, reports) = channel();
         Cluster {
@@ -103,12 +108,13 @@ impl Cluster {
             reports,
             applied: vec![Offset::ZERO; plan.nodes()],
             replayed: 0,
-            timeline: Timeline::new(settings.min_isr),
+            timeline: Timeline::new(settings.min_isr, has_failover),
             evicted: Vec::new(),
             network: Network::new(plan.network),
             brokers: (0..settings.brokers).map(|index| Broker::new(index, &settings)).collect(),
             absent: None,
             appearances: has_early_fencing.then(Appearances::default),
+            impairments: vec![Default::default(); settings.brokers],
             admin: Admin::default(),
             history: History::default(),
             prefix: AppendPrefix::default(),
@@ -190,6 +196,8 @@ impl Cluster {
                 appearances.lie(self.now, &mut self.brokers[broker], &self.settings, random)
         {
             self.note(0, || format!("broker {} appears {lie:?}", broker_id(broker)));
+        } else if self.settings.impairments > 0 && random.percent(self.settings.impairments) {
+            self.impair(broker, random);
         } else if random.percent(self.settings.broker_faults) {
             self.disturb_brokers(broker, random);
         } else if random.percent(25) {

@@ -27,6 +27,8 @@ pub(super) const BROKER_RESOURCE: i8 = 4;
 pub(super) struct Model {
     pub(super) brokers: BTreeMap<i32, Registration>,
     pub(super) demoted: BTreeSet<i32>,
+    /// Whether the controller can also demote an isolated leader, which the log does not show.
+    pub(super) has_failover: bool,
     pub(super) controllers: BTreeMap<i32, Uuid>,
     pub(super) topics: BTreeMap<Uuid, Topic>,
     pub(super) partitions: BTreeMap<PartitionKey, Rc<Partition>>,
@@ -310,8 +312,8 @@ pub(super) struct Timeline {
 }
 
 impl Timeline {
-    pub(super) fn new(default_min_isr: usize) -> Timeline {
-        let empty = Model { default_min_isr, ..Model::default() };
+    pub(super) fn new(default_min_isr: usize, has_failover: bool) -> Timeline {
+        let empty = Model { default_min_isr, has_failover, ..Model::default() };
         Timeline { models: vec![(Offset::ZERO, Rc::new(empty))] }
     }
 

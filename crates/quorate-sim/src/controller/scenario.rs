@@ -1,7 +1,7 @@
 //! The plan of a run: the faults of the Raft scenarios, plus operations of brokers and clients.
 
-use crate::clock::MS;
-use crate::plan::{Action, Generation, Plan};
+use crate::clock::{MS, Micros, SECOND};
+use crate::plan::{Action, Generation, Plan, Target};
 use crate::random::Random;
 use crate::scenarios::{self, Scenario};
 
@@ -30,6 +30,33 @@ pub const MOVES: Scenario = Scenario {
     about: "the same, with plans of partition moves, clients that interfere with them, and healing",
     ..SCENARIO
 };
+
+/// Like [`SCENARIO`], with the failover from impaired brokers.
+#[doc(hidden)]
+pub const IMPAIRED: Scenario = Scenario {
+    name: "impaired",
+    about: "the same, with hung disks and isolated leaders, and the failover from them",
+    plan: |random| if random.percent(60) { calm(random) } else { plan(random) },
+    ..SCENARIO
+};
+
+/// The length of a calm run. It is odd, so that it tells such a plan from the others.
+pub(super) const CALM: Micros = 40 * SECOND + 1;
+
+/// The controllers fail only by resigning.
+fn calm(random: &mut Random) -> Plan {
+    let mut plan = Plan::calm(3, 0, true, CALM);
+    for _ in 0..120 {
+        plan.at(
+            random.within(3 * SECOND, CALM - 1),
+            Action::Propose { pick: random.number(), records: 0, size: 0 },
+        );
+    }
+    for _ in 0..random.below(3) {
+        plan.at(random.within(10 * SECOND, CALM - 1), Action::Resign { who: Target::Leader });
+    }
+    plan
+}
 
 fn plan(random: &mut Random) -> Plan {
     let base = random.pick(&["default", "snapshot-faults", "membership"]);

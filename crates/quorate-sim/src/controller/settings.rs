@@ -48,6 +48,10 @@ pub(super) struct Settings {
     pub(super) demotions: u64,
     /// The percentage of admin requests that store or change a plan. Above 0, healing is on.
     pub(super) plans: u64,
+    /// The percentage of operations that impair a broker. Above 0, the failover from those is on.
+    pub(super) impairments: u64,
+    /// Whether those are the only faults of brokers, and no session expires.
+    pub(super) is_calm: bool,
     step_partitions: usize,
     max_idle_interval: Micros,
     /// The period of preferred and unclean leader elections.
@@ -84,6 +88,8 @@ impl Settings {
             favours_disconnections: false,
             demotions: 0,
             plans: 0,
+            impairments: 0,
+            is_calm: false,
             step_partitions: random.pick(&[1, 1, 2, 5, 1000]),
             max_idle_interval: random.pick(&[0, 500, 1000]) * MS,
             election_interval: Duration::from_secs(random.pick(&[3, 300, 300])),
@@ -123,6 +129,20 @@ impl Settings {
         }
     }
 
+    pub(super) fn with_failover(self, is_calm: bool, random: &mut Random) -> Settings {
+        let (impairments, replica_lag) = (random.pick(&[4, 8]), random.pick(&[1500, 3000]) * MS);
+        let settings = Settings { impairments, is_calm, replica_lag, min_isr: 2, ..self };
+        match is_calm {
+            true => Settings {
+                broker_faults: 0,
+                interruptions: 0,
+                session_timeout: 3000 * MS,
+                ..settings
+            },
+            false => Settings { broker_faults: random.pick(&[1, 5]), ..settings },
+        }
+    }
+
     /// Whether Fetch and AlterPartition carry the followers' broker epochs (KIP-903, 3.5-IV1).
     pub(super) fn has_replica_epochs(&self) -> bool {
         self.metadata_version >= 10
@@ -149,7 +169,10 @@ impl Settings {
         config.max_idle_interval = Duration::from_micros(self.max_idle_interval);
         config.leader_imbalance_check_interval = self.election_interval;
         config.unclean_election_interval = self.election_interval;
-        config.catch_up_time = Duration::from_micros(self.replica_lag * 3 / 2);
+        let (lag, fails_over) =
+            ((self.replica_lag / MS).to_string(), (self.impairments > 0).to_string());
+        config.set("replica.lag.time.max.ms", &lag).expect("the time is valid");
+        config.set("quorate.broker.impaired.failover.enable", &fails_over).expect("it is a flag");
         config.step_partitions = self.step_partitions;
         config.atomic_partitions = self.step_partitions * 2 - 1;
         config.set(MIN_ISR, &self.min_isr.to_string()).expect("the min ISR is positive");

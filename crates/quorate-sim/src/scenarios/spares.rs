@@ -14,7 +14,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 fn plan(random: &mut Random) -> Plan {
     let zones = random.pick(&[0, 2, 3, 3]);
     let has_leader_zone = random.percent(50);
-    let mut pool = Pool { zones, has_leader_zone, dissenters: 0, stays_unchanged: true };
+    let mut pool = Pool { zones, has_leader_zone, stays_unchanged: true, ..Pool::default() };
     let mut plan = match random.below(10) {
         0 => restarts(random),
         2 if random.percent(50) => blocked_reassignment(random),

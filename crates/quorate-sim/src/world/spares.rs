@@ -62,6 +62,15 @@ impl<W: Workload> World<'_, W> {
             Request::AddVoter(add) if index_of(add.voter.id) >= Pool::size(self.plan) => {
                 "with a node outside the pool"
             }
+            Request::AddVoter(_) if pool.failing.is_some() => return,
+            Request::RemoveVoter(voter) if pool.failing.is_some() && voters.len() > least => {
+                if pool.failing.map(usize::from) == Some(index_of(voter.id)) && self.quiet.is_none()
+                {
+                    (pool.failing, pool.stays_unchanged) = (None, true);
+                    return;
+                }
+                "too late, or against a healthy voter"
+            }
             // A leader that cannot confirm the count keeps only the next lower odd number.
             Request::RemoveVoter(voter)
                 if voters.len() <= least
@@ -95,6 +104,9 @@ impl<W: Workload> World<'_, W> {
     /// In the quiet phase: ends the rollout, and returns what the policy has yet to achieve.
     pub(super) fn unsettled_pool(&mut self, leader: usize) -> Option<String> {
         let Spares { pool, ref dissents, last_change, gone } = *self.spares.as_ref()?;
+        if let Some(node) = pool.failing {
+            return Some(format!("the failing voter n{} has not been replaced", node + 1));
+        }
         if let Some(node) = dissents.iter().position(|it| *it) {
             let who = Target::Node(node);
             self.act(Action::Crash { who, power: false, mid_write: None, down: MS });

@@ -90,6 +90,9 @@ fn a_run_for_coverage_ends_early_only_if_no_event_can_be_rare() {
     // This scenario has no rare event of its own.
     let covered = run("slow-start", "1000");
     assert!(covered.starts_with("PASS sim: slow-start: 20 seeds,"), "{covered}");
+    // One percent is 21 seeds here, so the first group cannot be enough.
+    let longer = run("retired", "2100");
+    assert!(longer.starts_with("PASS") && !longer.contains(": 20 seeds,"), "{longer}");
 }
 
 #[test]

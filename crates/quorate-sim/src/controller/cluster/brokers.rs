@@ -48,7 +48,8 @@ impl Cluster {
                 let request = broker.heartbeat(&self.settings, &mut self.random);
                 self.call(facts, Caller::Heartbeat(index), request);
             }
-            if self.brokers[index].is_serving() && self.random.percent(40) {
+            let broker = &self.brokers[index];
+            if broker.is_serving() && broker.outages.writes <= now && self.random.percent(40) {
                 self.follow(index);
                 self.lead(facts, index);
                 if self.random.percent(20)
@@ -68,6 +69,7 @@ impl Cluster {
             let pair = self.brokers.get_disjoint_mut([index, broker_index(state.leader)]);
             if let Ok([follower, leader]) = pair
                 && follower.outages.replication.max(leader.outages.replication) <= now
+                && leader.outages.listener <= now
                 && let Some(replica) = follower.replicas.get_mut(key)
                 && !replica.is_offline
                 && let Some(source) = leader.replicas.get_mut(key)

@@ -48,6 +48,7 @@ impl Cluster {
         self.timeline.push(offset, &record).map_err(|error| format!("{error}: {record:?}"))?;
         let after = &Rc::clone(self.timeline.latest());
         self.on_record(&record, before, after);
+        self.check_failover(offset, &record, [before, after])?;
         self.evicted.retain(|id| after.is_active(*id));
         let (brokers, admin, history) = (&self.brokers, &self.admin, &self.history);
         let change = Change { before, after, history, brokers, admin };
