@@ -10,7 +10,7 @@ use quorate_testkit::{Process, stdout_of};
 
 use crate::case::Stage;
 use crate::step::root;
-use crate::{chaos, doctor, drills, fencing, images, kubernetes, network};
+use crate::{chaos, doctor, drills, fencing, half_dead, images, kubernetes, network};
 
 /// The environment variables that give a confined copy of this process its case and directory.
 const CASE: &str = "QUORATE_CONFINED_CASE";
@@ -115,6 +115,7 @@ pub fn run_if_confined() {
             doctor::CASES,
             drills::CASES,
             fencing::CASES,
+            half_dead::CASES,
             images::CASES,
             kubernetes::CASES,
         ];

@@ -1,7 +1,9 @@
-//! The faults that `kill-loop`, `linearizability` and `chaos` inject into real processes.
+//! The faults that `kill-loop`, `linearizability`, `chaos` and `half-dead` inject into processes.
 //!
 //! A check implements [`Cluster`], decides which [`Fault`] hits which nodes and when, and judges
 //! the result. [`Injector::begin`] has one arm for each fault, which also says how the fault ends.
+
+mod disk;
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
@@ -16,6 +18,7 @@ use quorate_storage::LOG_DIR;
 use quorate_testkit::{End, Process, Signal, wait_for};
 use serde::{Deserialize, Serialize};
 
+pub use self::disk::Disk;
 use crate::damage::Damage;
 use crate::network::{self, Cut};
 use crate::random::Random;
@@ -29,6 +32,10 @@ pub enum Fault {
     /// SIGTERM. The victims need not exit until the fault ends, so other faults can interrupt them.
     Shutdown,
     Pause,
+    /// A kill. Each [`Injector::sustain`] then starts the victims, or kills them again.
+    CrashLoop,
+    /// A fault of the data directory. After a full or failed disk, the victims restart.
+    Disk(Disk),
     /// A kill, and the [next kind of damage](Injector::next_damage).
     DamagedDisk,
     /// A kill, and the loss of the whole data directory.
@@ -61,6 +68,11 @@ pub trait Cluster: Sized + 'static {
 
     /// Starts stopped nodes.
     fn restart_all(&mut self, ids: &[Self::Id]) -> Result<()>;
+
+    /// Waits until a node that has just started responds.
+    fn wait_until_serving(&mut self, _id: Self::Id) -> Result<()> {
+        Ok(())
+    }
 
     /// Checks a node whose process has exited as requested.
     fn check_exit(&mut self, _id: Self::Id, _how: End, _status: ExitStatus) -> Result<()> {
@@ -126,23 +138,29 @@ type Undo<C> = Box<dyn FnOnce(&mut C) -> Result<bool>>;
 
 /// A fault that has begun.
 #[must_use = "a fault lasts until it is ended"]
-pub struct Active<C> {
+pub struct Active<C: Cluster> {
     /// The victims, and the choices that the fault made.
     pub detail: String,
     undo: Undo<C>,
+    /// The nodes that are in a crash loop.
+    looping: Vec<C::Id>,
 }
 
 impl<C: Cluster> Active<C> {
     /// Returns a fault that always takes effect, and that `undo` ends.
     pub fn new(victims: &[C::Id], undo: impl FnOnce(&mut C) -> Result<()> + 'static) -> Self {
         let undo = Box::new(|cluster: &mut C| undo(cluster).map(|()| true));
-        Active { detail: format!("{victims:?}"), undo }
+        Active { detail: format!("{victims:?}"), undo, looping: Vec::new() }
     }
 
     /// Makes the end of the fault begin with another step.
     pub fn ending_after(self, step: impl FnOnce(&mut C) -> Result<()> + 'static) -> Self {
-        let Active { detail, undo } = self;
-        Active { detail, undo: Box::new(|cluster| step(cluster).and_then(|()| undo(cluster))) }
+        let Active { detail, undo, looping } = self;
+        Active {
+            detail,
+            looping,
+            undo: Box::new(|cluster| step(cluster).and_then(|()| undo(cluster))),
+        }
     }
 }
 
@@ -179,6 +197,27 @@ impl<'a, C: Cluster> Injector<'a, C> {
                 let ids = victims.to_vec();
                 Ok(Active::new(victims, move |cluster| signal(cluster, &ids, Signal::CONT)))
             }
+            Fault::CrashLoop => {
+                self.cluster.kill(victims)?;
+                let looping = victims.to_vec();
+                Ok(Active { looping, ..restart.ending_after(discard(victims)) })
+            }
+            Fault::Disk(how) => {
+                let attach = |&id: &C::Id| {
+                    how.attach(self.cluster.process(id)?.id(), &self.cluster.data_dir(id)?)
+                };
+                let tracers = victims.iter().map(attach).collect::<Result<Vec<_>>>()?;
+                let detach = move |_: &mut C| {
+                    drop(tracers);
+                    Ok(())
+                };
+                Ok(match how {
+                    Disk::Slow | Disk::Hung => Active::new(victims, detach),
+                    Disk::Full | Disk::Failed => {
+                        restart.ending_after(discard(victims)).ending_after(detach)
+                    }
+                })
+            }
             Fault::DamagedDisk => {
                 self.cluster.kill(victims)?;
                 for &id in victims {
@@ -207,6 +246,20 @@ impl<'a, C: Cluster> Injector<'a, C> {
                 false => cut(&[[&others, victims]], how),
             },
         }
+    }
+
+    /// Lets a fault go on for a time. A node in a crash loop is up in one call, and down in the next.
+    pub fn sustain(&mut self, active: &Active<C>, time: Duration) -> Result<()> {
+        for &id in &active.looping {
+            if self.cluster.process(id).is_ok() {
+                self.cluster.kill(&[id])?;
+                self.cluster.wait(3 * time)?;
+            } else {
+                self.cluster.restart_all(&[id])?;
+                self.cluster.wait_until_serving(id)?;
+            }
+        }
+        self.cluster.wait(time)
     }
 
     /// Ends a fault. Returns whether it took effect.
@@ -257,6 +310,15 @@ impl<'a, C: Cluster> Injector<'a, C> {
     }
 }
 
+/// Returns a step that kills those of the nodes that still run.
+fn discard<C: Cluster>(ids: &[C::Id]) -> impl FnOnce(&mut C) -> Result<()> + use<C> {
+    let mut ids = ids.to_vec();
+    move |cluster| {
+        ids.retain(|id| cluster.process(*id).is_ok());
+        ids.into_iter().try_for_each(|id| cluster.take_process(id, End::Kill).map(drop))
+    }
+}
+
 /// Deletes a stopped controller's `quorum-state`, which must exist.
 pub fn delete_quorum_state<C: Cluster>(cluster: &C, id: C::Id) -> Result<()> {
     let file = cluster.quorum_state(id)?;
@@ -269,7 +331,7 @@ pub fn partition<C: Cluster>(left: &[C::Id], right: &[C::Id], how: Cut) -> Resul
 }
 
 /// Cuts all links from each group of senders to its receivers. Only one cut can be active.
-fn cut<C: Cluster>(directions: &[[&[C::Id]; 2]], how: Cut) -> Result<Active<C>> {
+pub(crate) fn cut<C: Cluster>(directions: &[[&[C::Id]; 2]], how: Cut) -> Result<Active<C>> {
     let (mut links, mut details) = (Vec::new(), Vec::new());
     for [senders, receivers] in directions {
         for (&from, &to) in senders.iter().flat_map(|a| receivers.iter().map(move |b| (a, b))) {
@@ -278,7 +340,11 @@ fn cut<C: Cluster>(directions: &[[&[C::Id]; 2]], how: Cut) -> Result<Active<C>> 
         details.push(format!("{senders:?} to {receivers:?}"));
     }
     network::cut(&links, how)?;
-    Ok(Active { detail: details.join(", "), undo: Box::new(|_| Ok(network::heal()? > 0)) })
+    Ok(Active {
+        detail: details.join(", "),
+        looping: Vec::new(),
+        undo: Box::new(|_| Ok(network::heal()? > 0)),
+    })
 }
 
 fn signal<C: Cluster>(cluster: &mut C, ids: &[C::Id], signal: Signal) -> Result<()> {

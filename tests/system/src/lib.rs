@@ -21,6 +21,7 @@ mod embed;
 pub mod faults;
 mod fencing;
 pub mod go;
+mod half_dead;
 mod idle;
 mod images;
 pub mod interop;
@@ -67,6 +68,8 @@ pub enum Group {
     Embed(embed::Options),
     /// Kills and disturbs real brokers, and checks that only the dead ones are fenced early.
     Fencing(fencing::Options),
+    /// Gives voters and real brokers slow, hung and other partial faults, and checks the reports.
+    HalfDead(half_dead::Options),
     /// Measures the CPU time, wake-ups and memory of an idle node.
     Idle(idle::Options),
     /// Builds the images with buildah, and runs them and the Compose file with bubblewrap.
@@ -112,6 +115,7 @@ impl Group {
             Group::Doctor(options) => doctor::cases(&options),
             Group::Embed(options) => vec![embed::case(options)],
             Group::Fencing(options) => fencing::cases(&options),
+            Group::HalfDead(options) => half_dead::cases(&options),
             Group::Idle(options) => idle::cases(&options),
             Group::Images(options) => images::cases(&options),
             Group::Interop(options) => interop::cases(options),

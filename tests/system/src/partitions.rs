@@ -8,6 +8,7 @@ use quorate_testkit::logs::Snapshot;
 use quorate_testkit::{End, NodeSpec, TIMEOUT, stdout_of, wait_for};
 use quorate_wire::metadata::MetadataRecord;
 
+use crate::brokers::requests::configure_broker;
 use crate::case::{Case, LONG_FETCH_TIMEOUT, Stage};
 use crate::interop::history::Image;
 use crate::load::{FIRST_BROKER, Load, count};
@@ -52,6 +53,20 @@ fn measure(options: &Options, stage: &Stage) -> Result<String> {
     run.step("fence a broker", |load| {
         slowest = load.expire_broker(FENCED)?;
         Ok(format!("broker {FENCED}"))
+    })?;
+    run.step("give a verdict", |load| {
+        let mut doctor = Command::new(&stage.binary);
+        doctor.args(["doctor", "--timeout=0", "--bootstrap-controller", &load.cluster.bootstrap()]);
+        let wait = load.longest_wait(|load| {
+            // After a change, the controller counts all partitions again.
+            configure_broker(&load.cluster, FIRST_BROKER, "log.retention.ms", Some("1000"))?;
+            wait_for("doctor to count the missing copies", TIMEOUT, || {
+                let printed =
+                    String::from_utf8(quorate_testkit::run(&mut doctor, TIMEOUT)?.stdout)?;
+                Ok(printed.contains("lack a copy").then_some(()))
+            })
+        })?;
+        Ok(format!("longest heartbeat wait {} ms", wait.as_millis()))
     })?;
     let verify = |snapshot| check_snapshot(&snapshot, options.count);
     run.step("take snapshots", |load| {

@@ -1,0 +1,49 @@
+//! `cargo xtask half-dead`: voters and real brokers that are neither healthy nor dead.
+//!
+//! `table` checks that every fault that clients or ISRs show is reported. `failover` checks that
+//! the controller fails over from an impaired broker, and from no healthy one.
+
+mod failover;
+mod site;
+mod table;
+mod writer;
+
+use clap::Args;
+use quorate_testkit::kafka::VERSIONS;
+
+use self::table::Victim;
+use crate::binary;
+use crate::case::Case;
+use crate::confine::{self, Confined, Users};
+
+const KAFKA: &str = VERSIONS[0];
+
+pub(crate) const CASES: &[Confined] = &[
+    ("short", table::short),
+    ("leading-voter", |stage| table::column(stage, Victim::LeadingVoter)),
+    ("following-voter", |stage| table::column(stage, Victim::FollowingVoter)),
+    ("leading-broker", |stage| table::column(stage, Victim::LeadingBroker)),
+    ("following-broker", |stage| table::column(stage, Victim::FollowingBroker)),
+    ("failover", failover::under_quorate),
+    ("no-failover", failover::under_java),
+    ("no-false-alarm", failover::no_false_alarm),
+];
+
+/// Flags of `cargo xtask half-dead`.
+#[derive(Args)]
+pub(crate) struct Options {
+    /// Run only these cases.
+    #[arg(value_parser = CASES.iter().map(|(name, _)| *name).collect::<Vec<_>>())]
+    cases: Vec<String>,
+}
+
+pub(crate) fn cases(options: &Options) -> Vec<Case> {
+    let is_selected =
+        |name: &&str| options.cases.is_empty() || options.cases.iter().any(|case| case == name);
+    let cases = CASES.iter().map(|(name, _)| *name).filter(is_selected).map(|name| {
+        Case::with_kafka(&format!("half-dead::{name}"), KAFKA, move |stage, _| {
+            confine::run(name, stage, Users::OnlyRoot).map(|()| "every step passed".to_owned())
+        })
+    });
+    cases.map(|case| case.built_by(binary::debug)).collect()
+}

@@ -1,0 +1,140 @@
+//! `quorate.broker.impaired.failover.enable`, with the default timeouts of brokers and clients.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use quorate_testkit::{End, NodeSpec, Release, SMALL_JVM, matching_lines, stdout_of};
+
+use super::KAFKA;
+use super::site::{BROKERS, Site};
+use super::writer::Writer;
+use crate::brokers::requests::create_topic;
+use crate::case::Stage;
+use crate::faults::{self, Disk, Fault, Injector};
+use crate::network::{self, Cut};
+use crate::random::Random;
+use crate::size::Size;
+
+const ENABLED: &str = "quorate.broker.impaired.failover.enable=true";
+/// Connects to every broker, as a producer with many partitions does. A client that is connected
+/// only to the hung broker can keep returning to it, as `docs/operating/fencing.md` says.
+const ALL_BROKERS: &str = "enable.sparse.connections=false";
+/// The length of a fault, unless the writes resume.
+const FAULT: Duration = Duration::from_secs(120);
+/// The time within which a leader drops a follower.
+const DROP: Duration = Duration::from_secs(45);
+
+pub(super) fn under_quorate(stage: &Stage) -> Result<()> {
+    outages(stage, NodeSpec::quorate().properties(ENABLED), true)
+}
+
+pub(super) fn under_java(stage: &Stage) -> Result<()> {
+    outages(stage, NodeSpec::java(&Release::installed(KAFKA)?).properties(SMALL_JVM), false)
+}
+
+fn outages(stage: &Stage, controller: NodeSpec, fails_over: bool) -> Result<()> {
+    let mut site = Site::start(stage, vec![controller], &BROKERS, "", &[])?;
+    let (victim, others) = BROKERS.split_at(1);
+    for name in ["hung-disk", "isolated-leader"] {
+        stage.step(name, || {
+            let writer = |acks| {
+                let topic = format!("{name}-{acks}");
+                create_topic(&site.cluster, &topic, 1, &BROKERS)?;
+                Writer::start(&site.cluster, &topic, &[&format!("acks={acks}"), ALL_BROKERS])
+            };
+            let (all, one) = (writer("all")?, writer("1")?);
+            sleep(Duration::from_secs(10));
+            site.wait_until_whole()?;
+            let mut faults = Injector::new("half-dead", &mut site, Random::new(0));
+            let active = match name {
+                "hung-disk" => faults.begin(Fault::Disk(Disk::Hung), victim)?,
+                _ => faults::cut(&[[others, victim]], Cut::Connections)?,
+            };
+            let (start, has_resumed) = (Instant::now(), || all.longest_wait() > DROP / 2);
+            while !has_resumed() && start.elapsed() < FAULT {
+                sleep(Duration::from_secs(1));
+            }
+            ensure!(has_resumed() == fails_over, "writes have resumed: {}", has_resumed());
+            let wait = all.longest_wait().max(all.wait()).as_secs();
+            sleep(Duration::from_secs(5));
+            let report = faults.cluster.report()?;
+            ensure!(!fails_over || report.names(victim[0]), "{report:?}");
+            faults.end(active)?;
+            let (safe, (lost, sent)) = (all.finish(&site.cluster)?, one.finish(&site.cluster)?);
+            ensure!(safe.0 == 0, "{} acks=all messages are lost", safe.0);
+            Ok(format!(
+                "acks=all waited {wait} s, and lost 0 of {}; acks=1 lost {lost} of {sent}",
+                safe.1
+            ))
+        })?;
+    }
+    Ok(())
+}
+
+pub(super) fn no_false_alarm(stage: &Stage) -> Result<()> {
+    let pool = [1, 2, 3, 4].map(|id| format!("{id}@{}", network::raft_address(id))).join(",");
+    let spec = NodeSpec::quorate().properties(&format!(
+        "{ENABLED}\nquorate.voters.pool={pool}\nquorate.voters.count=3\n\
+         quorate.voters.replace.after.ms=30000"
+    ));
+    let mut site = Site::start(stage, vec![spec; 4], &BROKERS, "", &[])?;
+    let mut step = |name, work: fn(&mut Site) -> Result<()>| {
+        stage.step(name, || {
+            work(&mut site)?;
+            site.wait_until_clean()?;
+            check_no_reaction(&mut site)
+        })
+    };
+    step("a rolling restart", |site| {
+        BROKERS.into_iter().try_for_each(|id| {
+            stdout_of(&mut site.quorate(&format!("broker can-stop {id} --wait")))?;
+            site.cluster.restart_broker(id, End::Terminate)
+        })
+    })?;
+    step("a rebalance", |site| {
+        create_topic(&site.cluster, "uneven", 30, &BROKERS[..2])?;
+        stdout_of(&mut site.quorate("rebalance --yes --wait")).map(drop)
+    })?;
+    step("a pause of all brokers", |site| {
+        let mut faults = Injector::new("half-dead", site, Random::new(0));
+        faults.inject(Fault::Pause, &BROKERS, 45_000..45_001)
+    })?;
+    step("a failover", |site| {
+        let leader = site.cluster.wait_for_leader(0)?.leader;
+        Injector::new("half-dead", site, Random::new(0)).inject(Fault::Kill, &[leader], 5000..5001)
+    })?;
+    step("3,000 new partitions", |site| {
+        Size::REAL.create_topics(&site.cluster, BROKERS)?;
+        sleep(DROP);
+        Ok(())
+    })?;
+    step(
+        "a rolling restart of the controllers, into an idle cluster without no-op records",
+        |site| {
+            for writer in std::mem::take(&mut site.writers) {
+                ensure!(writer.finish(&site.cluster)?.0 == 0, "messages are lost");
+            }
+            for id in 1..=4 {
+                let spec = site.specs[&id].clone().properties(quorate_testkit::NO_IDLE_WRITES);
+                site.cluster.restart_as(id, spec)?;
+                site.cluster.wait_for_clean_start()?;
+            }
+            sleep(DROP);
+            Ok(())
+        },
+    )
+}
+
+fn check_no_reaction(site: &mut Site) -> Result<String> {
+    let reactions = ["evidence=stalled", "an isolated leader", "a voter automatically"];
+    for node in site.cluster.controllers() {
+        let lines =
+            matching_lines(&node.log(), |line| reactions.iter().any(|it| line.contains(it)))?;
+        ensure!(lines.is_empty(), "{} has logged {lines:?}", node.name());
+    }
+    let alerts = r#"ALERTS{alertstate="firing",alertname=~"Quorate(Finding|ImpairedBroker)"}"#;
+    let fired = site.prometheus.values(&format!("max_over_time({alerts}[1h])"))?;
+    ensure!(fired.is_empty(), "{} alerts have fired", fired.len());
+    Ok(String::new())
+}
