@@ -37,7 +37,7 @@ pub struct Election {
 pub struct Replica {
     /// The broker id.
     pub broker: i32,
-    /// A lower bound of the leader epoch of its last record.
+    /// The leader epoch of its last record.
     pub epoch: Option<i32>,
     /// Its end offset.
     pub log_end: Option<i64>,

@@ -25,7 +25,7 @@ use crate::units::count;
 Example:
   quorate topic elect orders --bootstrap-controller c1:9093 --bootstrap-server b2:9092
 
-The command needs DESCRIBE, ALTER and CLUSTER_ACTION on the cluster, and DESCRIBE on the topics.
+The command needs DESCRIBE, ALTER and CLUSTER_ACTION on the cluster, and READ on the topics.
 
 Exit codes: 0 all partitions have a leader, or with --dry-run, can get one; 1 otherwise.")]
 pub(super) struct Elect {
@@ -191,7 +191,7 @@ fn print(all: &[Election], out: &mut dyn Write) -> Result<(), Failure> {
             say(out, &format!("  broker {}{role}: {state}", copy.broker))?;
         }
     }
-    let caution = "The epochs are estimated from the records' timestamps. The other copies are \
-                   truncated to the elected one, also those that return later.";
+    let caution =
+        "The other copies are truncated to the elected one, also those that return later.";
     say(out, if all.is_empty() { "no partition is offline" } else { caution })
 }

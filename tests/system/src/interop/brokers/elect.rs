@@ -1,7 +1,9 @@
 //! `cargo xtask interop elect`: `quorate topic elect` after the loss of the last in-sync broker.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
 use quorate_testkit::{End, NO_SNAPSHOTS, NodeSpec, Release, SMALL_JVM, TIMEOUT, run, stdout_of};
@@ -45,6 +47,7 @@ fn lose_brokers(cluster: &mut KafkaCluster) -> Result<String> {
         topics.extend(killed.into_iter().chain([prefix.to_owned()]));
     }
     forked.iter().try_for_each(|it| create_topic(cluster, it, 1, &[12, 13, 11]))?;
+    forked.iter().try_for_each(|it| produce_from_the_future(cluster, it))?;
     let messages = vec!["message".to_owned(); 300];
     for id in [12, 13, 11] {
         let mut all = topics.iter().chain(&forked);
@@ -62,6 +65,24 @@ fn lose_brokers(cluster: &mut KafkaCluster) -> Result<String> {
         cluster.wait("a fencing", |it| it.broker(id).is_ok_and(|it| it.fenced))?;
     }
     cluster.start_brokers(&[12, 13]).map(|()| String::new())
+}
+
+/// Gives the first record the highest timestamp, which kcat cannot do. It sends Produce version 3.
+fn produce_from_the_future(cluster: &KafkaCluster, topic: &str) -> Result<()> {
+    let timestamp = i64::try_from(UNIX_EPOCH.elapsed()?.as_millis())? + 1_800_000;
+    let batch = quorate_wire::batch::encode_data(0, -1, timestamp, &["early".into()]);
+    let length = |bytes: usize| u32::try_from(bytes).map(u32::to_be_bytes);
+    // No client id or transaction, acks=all, a timeout, and one topic with partition 0.
+    let header = [0, 0, 0, 3, 0, 0, 0, 1, 255, 255, 255, 255, 255, 255, 0, 1, 0, 0, 0, 0, 0, 1];
+    let name = [&length(topic.len())?[2..], topic.as_bytes(), &[0, 0, 0, 1, 0, 0, 0, 0]].concat();
+    let request = [&header[..], &name, &length(batch.len())?, &batch].concat();
+    quorate_testkit::wait_for("the first record", TIMEOUT, || {
+        let mut socket = TcpStream::connect(cluster.node(12)?.endpoint())?;
+        socket.write_all(&[&length(request.len())?[..], &request].concat())?;
+        let mut up_to_error = vec![0; 12 + name.len() + 2];
+        socket.read_exact(&mut up_to_error)?;
+        Ok(up_to_error.ends_with(&[0, 0]).then_some(()))
+    })
 }
 
 fn elect(stage: &Stage, cluster: &mut KafkaCluster, prefix: &str) -> Result<String> {
@@ -89,7 +110,8 @@ fn elect(stage: &Stage, cluster: &mut KafkaCluster, prefix: &str) -> Result<Stri
         if leader >= 0 {
             quorate_testkit::wait_for(&format!("200 messages in {topic}"), TIMEOUT, || {
                 let read = run(kcat::consumer(cluster, &topic).args(["-p", "0"]), TIMEOUT)?;
-                Ok((String::from_utf8(read.stdout)?.lines().count() == 200).then_some(()))
+                Ok((String::from_utf8(read.stdout)?.matches("message").count() == 200)
+                    .then_some(()))
             })?;
         }
         Ok(())
