@@ -63,8 +63,11 @@ pub struct QuorumLoss {
     pub remaining: Vec<i32>,
     /// The number of voters that are needed.
     pub majority: usize,
-    /// Whether too few would remain even if all others were live.
+    /// Whether the quorum is too small to spare any voter.
     pub unavoidable: bool,
+    /// Whether it could spare some, but not all of these at once.
+    #[serde(rename = "tooMany")]
+    pub too_many: bool,
 }
 
 impl QuorumLoss {
@@ -75,7 +78,9 @@ impl QuorumLoss {
         let remaining =
             Vec::from_iter(voters.live_ids().filter(|id| stays(id) && !silent.contains(id)));
         let is_lost = others < voters.size() && remaining.len() < majority;
-        is_lost.then_some(QuorumLoss { remaining, majority, unavoidable: others < majority })
+        let unavoidable = voters.size() == majority;
+        let too_many = others < majority && !unavoidable;
+        is_lost.then_some(QuorumLoss { remaining, majority, unavoidable, too_many })
     }
 }
 

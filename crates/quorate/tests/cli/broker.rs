@@ -288,7 +288,7 @@ fn a_broker_that_is_also_a_voter_must_leave_a_live_majority() {
     let leader = cluster.wait_for_voters().unwrap().leader;
     let code = |cluster: &ProcessCluster, args: &str| can_stop(cluster, args).0[0].clone();
     let codes = ["1 --wait", "1 2 --wait", "1 2 --accept-unavoidable"].map(|it| code(&cluster, it));
-    assert_eq!(codes, [0, 1, 0]);
+    assert_eq!(codes, [0, 1, 1]);
     cluster.end(leader % 3 + 1, End::Kill).unwrap();
     assert_eq!(code(&cluster, &format!("{leader} --accept-unavoidable")), 1);
     assert_eq!(code(&cluster, &format!("{} --wait", leader % 3 + 1)), 0);

@@ -41,7 +41,7 @@ pub(super) struct Args {
     /// Wait until the brokers can stop and, where possible, leave two copies. A timeout is a failure.
     #[arg(long)]
     wait: bool,
-    /// Accept what waiting cannot cure: too few replicas or voters on other nodes.
+    /// Accept what waiting cannot cure: too few replicas on other brokers, or fewer than three voters.
     #[arg(long)]
     accept_unavoidable: bool,
     /// The min.insync.replicas in the brokers' files, for topics without a dynamic value.
@@ -76,7 +76,8 @@ pub(super) fn run(
             .map(|count| if args.wait { count } else { 0 });
         let is_unavoidable = impact.unavoidable.count + lasting > 0
             || quorum.as_ref().is_some_and(|it| it.unavoidable);
-        let is_possible = args.accept_unavoidable || !is_unavoidable;
+        let is_possible = (args.accept_unavoidable || !is_unavoidable)
+            && quorum.as_ref().is_none_or(|it| !it.too_many);
         let awaited = match impact.blocking.count + single {
             0 if quorum.as_ref().is_none_or(|it| it.unavoidable) => None,
             0 => Some("the other voters".to_owned()),
@@ -187,9 +188,10 @@ fn print(
             format!("{step}, or use --accept-unavoidable")
         }
     };
-    if let Some(QuorumLoss { remaining, majority, unavoidable, .. }) = quorum {
+    if let Some(QuorumLoss { remaining, majority, unavoidable, too_many, .. }) = quorum {
         let step = match unavoidable {
-            true => or_accept("stop fewer voters"),
+            _ if *too_many => "stop fewer voters at once".to_owned(),
+            true => or_accept("add voters"),
             false => "start the other voters, or use --wait".to_owned(),
         };
         let left = count(remaining.len() as u64, "live voter");
