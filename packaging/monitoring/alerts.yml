@@ -82,7 +82,7 @@ groups:
         # Every finding of the active controller that no other rule covers.
         expr: >-
           max by (job, code, subject) (
-          quorate_finding{code!~"offline-partitions|under-min-isr|stalled-broker|isolated-leader|fenced-broker|missing-pool-member|no-fit-spare"}
+          quorate_finding{code!~"offline-partitions|under-min-isr|stalled-broker|isolated-leader|frequent-elections|fenced-broker|missing-pool-member|no-fit-spare"}
           and on (job, instance) quorate_controller_active == 1
           unless on (job, instance, code) quorate_alarm{severity="alarm"})
         for: 4m

@@ -68,7 +68,9 @@ impl Finding {
             | StaleRegistration | RemovedVoter | InvalidConfig | FalseFencing | WeakSecurity
             | VoterListsDiffer | SettingsDiffer | StalledMoves | FencedBroker | RevocationList
             | SuspendedRetention | MissingPoolMember | NoFitSpare | LaggingVoter
-            | FailedDirectory | UnderReplicated => Severity::Warning,
+            | FailedDirectory | UnderReplicated | ReplacedLeader | FrequentElections => {
+                Severity::Warning
+            }
             _ => Severity::Alarm,
         }
     }

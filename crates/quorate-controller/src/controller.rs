@@ -247,7 +247,9 @@ impl Controller {
             reporter
                 .report(now, Overview::new(now, config, statistics, image, &self.role, requests));
             // An incident becomes a finding, or ends, without any record.
-            if requests.health.incidents.is_any_open() {
+            if requests.health.incidents.is_any_open()
+                || requests.health.elections.alarm().is_some()
+            {
                 reporter.on_change();
             }
         }
@@ -351,6 +353,7 @@ impl StateMachine for Controller {
         if self.image.failure().is_none() {
             let end = OffsetAndEpoch::new(batch.end_offset(), batch.epoch());
             self.requests.counters.applied_timestamp_ms = Some(batch.timestamp());
+            self.requests.health.elections.on_batch(batch.epoch(), batch.timestamp());
             let result = self.image.apply(end, batch.records());
             self.on_replayed(end, result);
         } else {
@@ -426,6 +429,7 @@ impl Service for Controller {
     fn handle(&mut self, event: ServiceEvent, cx: &mut Context<'_>) {
         let now = cx.now();
         self.count(now, &event);
+        self.requests.health.elections.now_ms = cx.wall_ms();
         if self.has_new_features() {
             self.features_offset = self.image.committed_summary().features_offset();
             cx.publish_features(self.features());

@@ -1,5 +1,6 @@
 //! Faults of brokers and topics, for `quorate doctor` and the status page. It decides nothing.
 
+mod elections;
 mod incidents;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +39,7 @@ pub(crate) struct Health {
     /// Returns the listeners' new rejections.
     pub(crate) source: Option<RejectionSource>,
     pub(crate) incidents: Incidents,
+    pub(crate) elections: elections::Elections,
     /// The latest rejection of each node.
     rejections: BTreeMap<i32, Entry>,
 }
@@ -147,6 +149,7 @@ impl Health {
             health.under_replicated = Some(counts.under_replicated.clone());
             health.alarms = self.incidents.alarms(now, config, latest, counts, brokers);
         }
+        health.alarms.extend(self.elections.alarm());
         let fenced = latest.brokers().filter(|broker| broker.is_fenced()).take(MAX_BROKERS);
         // A stalled broker has a finding of its own.
         let fenced = fenced.filter(|it| brokers.and_then(|all| all.impairment(it)).is_none());

@@ -186,6 +186,10 @@ kinds! {
     FailedDirectory = "failed-directory",
     /// A broker's replicas stay out of sync, or keep falling out of sync.
     UnderReplicated = "under-replicated",
+    /// The controller has moved the leaderships of a broker that its followers did not reach.
+    ReplacedLeader = "replaced-leader",
+    /// The quorum keeps changing its leader.
+    FrequentElections = "frequent-elections",
 }
 
 /// Recent incidents, each with its expiry time and message.

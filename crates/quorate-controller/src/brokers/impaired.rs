@@ -4,7 +4,7 @@
 //!
 //! Differs from Kafka, where both faults last until an operator acts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::Instant;
@@ -31,6 +31,8 @@ pub(super) struct Impairments {
     vetoes: BTreeMap<i32, (PartitionId, Instant)>,
     /// The leader that is demoted because it was about to drop all its followers.
     pub(super) isolated: Option<i32>,
+    /// The followers that it was about to drop.
+    successors: BTreeSet<i32>,
     /// The end and the length of the latest such demotion.
     demoted_until: Instant,
     demotion: Duration,
@@ -157,11 +159,17 @@ impl Brokers {
     }
 
     /// Demotes a leader after a handover, which moves its other partitions too.
-    pub(crate) fn on_isolated(&mut self, turn: &Turn<'_, '_>, broker: i32) {
+    pub(crate) fn on_isolated(
+        &mut self,
+        turn: &Turn<'_, '_>,
+        broker: i32,
+        successors: BTreeSet<i32>,
+    ) {
         let (state, lag) = (&mut self.impairments, turn.config.replica_lag);
         if state.isolated.replace(broker).is_some() {
             return;
         }
+        state.successors = successors;
         let (least, most) = (lag * MIN_DEMOTION, lag * MAX_DEMOTION);
         let is_repeat = turn.now().since(state.demoted_until) < most;
         state.demotion = if is_repeat { (state.demotion * 2).clamp(least, most) } else { least };
@@ -175,9 +183,12 @@ impl Brokers {
         self.update_demotion(turn, broker);
     }
 
-    /// Ends that demotion when its time is over, or the broker stops.
+    /// Ends that demotion when its time is over, the broker stops, or its followers stall.
     pub(super) fn check_isolated(&mut self, turn: &Turn<'_, '_>) {
-        let is_over = self.impairments.demoted_until <= turn.now();
+        let Impairments { successors, progress, demoted_until, .. } = &self.impairments;
+        // A follower whose data disk hangs stalls only when it applies the handover.
+        let has_stalled = |id| progress.get(id).is_some_and(|it| it.stalled_since(turn).is_some());
+        let is_over = *demoted_until <= turn.now() || successors.iter().all(has_stalled);
         let has_ended =
             |id: &mut i32| is_over || turn.latest().broker(*id).is_none_or(Broker::is_fenced);
         if let Some(broker) = self.impairments.isolated.take_if(has_ended) {

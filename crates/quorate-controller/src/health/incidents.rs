@@ -18,6 +18,8 @@ use crate::census::{BrokerCounts, Counts};
 const INTERVAL: Duration = Duration::from_millis(250);
 const MAX_PATIENCE: Duration = Duration::from_secs(30);
 const MAX_ALARMS: usize = 100;
+const CHECK_LINKS: &str = "Check that the other brokers reach it at its advertised address, and \
+                           that its producers do not outrun them";
 
 /// The time for which a broker may lag behind the log, and for which it must be in sync to end an
 /// incident. Its replicas may be missing for twice as long.
@@ -110,6 +112,7 @@ impl Incidents {
             let messages = [
                 (AlarmKind::StalledBroker, subject.stalled(is_busy)),
                 (AlarmKind::IsolatedLeader, subject.isolated(self, counts)),
+                (AlarmKind::ReplacedLeader, subject.replaced()),
                 (AlarmKind::FailedDirectory, subject.failed_directory()),
                 (AlarmKind::UnderReplicated, subject.under_replicated(self)),
             ];
@@ -164,17 +167,17 @@ impl Subject<'_> {
         ))
     }
 
+    fn replaced(&self) -> Option<String> {
+        Some(format!(
+            "broker {} has lost its leaderships, because no follower kept up with it. {CHECK_LINKS}. \
+             It can lead again in {} s, or after a restart",
+            self.id,
+            self.known.demoted_until?.since(self.now).as_secs()
+        ))
+    }
+
     fn isolated(&self, incidents: &Incidents, counts: &Counts) -> Option<String> {
         let id = self.id;
-        let step = "Check that the other brokers reach it at its advertised address, and that its \
-                    producers do not outrun them";
-        if let Some(until) = self.known.demoted_until {
-            return Some(format!(
-                "broker {id} has lost its leaderships, because no follower kept up with it. {step}. \
-                 It can lead again in {} s, or after a restart",
-                until.since(self.now).as_secs()
-            ));
-        }
         let alone = Some(&self.own.alone).filter(|it| it.count > 0)?;
         let followers = counts.brokers.iter().filter(|(follower, it)| {
             it.dropped_by == [id]
@@ -183,7 +186,7 @@ impl Subject<'_> {
         (followers.count() >= 2).then(|| {
             format!(
                 "broker {id} has dropped running followers that no other leader has dropped, and has \
-                 the only in-sync copy of {}. {step}. A restart may help, but takes these \
+                 the only in-sync copy of {}. {CHECK_LINKS}. A restart may help, but takes these \
                  partitions offline meanwhile. {}",
                 partitions(alone),
                 self.failover()
@@ -219,9 +222,13 @@ impl Subject<'_> {
             (None, _) => {
                 format!("It is not registered; start it, or run `quorate broker drain {id}`")
             }
-            (Some(it), _) if it.is_fenced() => "It is fenced; start it, or read its log".to_owned(),
+            (Some(it), _) if it.is_fenced() && !self.known.is_held => {
+                "It is fenced; start it, or read its log".to_owned()
+            }
             _ if self.own.lost.count > 0 => "Repair its failed log directory".to_owned(),
-            _ if incident.was_down => "It has returned, and may still be catching up".to_owned(),
+            _ if incident.was_down && !self.known.is_held => {
+                "It has returned, and may still be catching up".to_owned()
+            }
             (_, [leader]) => {
                 format!("Check its disks, and its link to broker {leader}, which leads them")
             }

@@ -61,7 +61,8 @@ impl PendingAlteration {
         }
         brokers.check_epoch(latest, request.broker_id, request.broker_epoch)?;
         let mut updater = Updater::new(turn, brokers.removals());
-        let (mut changed, mut dropped, mut is_isolated) = (BTreeSet::new(), BTreeMap::new(), false);
+        let (mut changed, mut dropped, mut successors) =
+            (BTreeSet::new(), BTreeMap::new(), BTreeSet::new());
         for _ in 0..turn.config().step_partitions.max(1) {
             let Some(topic) = request.topics.get(self.topics.len()) else { break };
             if let Some(entry) = topic.partitions.get(self.partitions.len()) {
@@ -78,10 +79,11 @@ impl PendingAlteration {
                                     turn,
                                     &mut updater,
                                     partition,
-                                    is_isolated,
+                                    !successors.is_empty(),
                                 )
                             {
-                                is_isolated = true;
+                                successors
+                                    .extend(updater.others_in_sync(partition, request.broker_id));
                                 return Err(hand_over(&mut updater, &mut changed, partition));
                             }
                             let followers = partition.isr().iter().filter(|it| !isr.contains(it));
@@ -112,8 +114,8 @@ impl PendingAlteration {
         for (follower, partition) in dropped {
             brokers.on_dropped(turn.now(), request.broker_id, follower, partition);
         }
-        if is_isolated {
-            brokers.on_isolated(turn, request.broker_id);
+        if !successors.is_empty() {
+            brokers.on_isolated(turn, request.broker_id, successors);
         }
         Ok(())
     }

@@ -13,7 +13,9 @@ use quorate_core::{Epoch, Instant, NodeId, ReplicaKey};
 
 /// The time of silence or lag that raises an alarm. A restart takes less.
 const LASTING: Duration = Duration::from_secs(30);
-const MAX_RECOVERY: Duration = Duration::from_secs(20);
+const MAX_RECOVERY: Duration = Duration::from_secs(120);
+/// The alarm ends sooner than the memory: after this time, or the usual time between the dropouts.
+const MIN_ALARM: Duration = Duration::from_secs(20);
 /// One restart can cause two dropouts, if the voter pauses again while it catches up.
 const REPEATED: u32 = 3;
 
@@ -139,7 +141,11 @@ impl Attendance {
                 );
                 alarms.push(Alarm::new(AlarmKind::VoterDown, voter, message));
             }
-            let symptom = match record.repeated_dropouts() {
+            let is_recent = |it: &Dropouts| {
+                let gap = it.last.since(it.first) / (it.count - 1);
+                record.state != State::CaughtUp || now.since(record.since) < gap.max(MIN_ALARM)
+            };
+            let symptom = match record.repeated_dropouts().filter(is_recent) {
                 Some(Dropouts { count, first, .. }) => format!(
                     "has restarted, stopped fetching or fallen behind {count} times in {} s",
                     now.since(first).as_secs()
@@ -167,8 +173,12 @@ mod tests {
     /// Each letter is a second in which the voter is caught up (`.`), behind, silent or downloading.
     /// `!` is an election. Returns the alarms at the end, and the seconds of failure.
     fn after(samples: &str) -> (Vec<&'static str>, u64) {
+        with_recovery(Duration::from_secs(5), samples)
+    }
+
+    fn with_recovery(recovery: Duration, samples: &str) -> (Vec<&'static str>, u64) {
         let (seconds, key) = (Duration::from_secs, ReplicaKey::new(NodeId(2), None));
-        let (max_silence, max_lag, recovery) = (seconds(2), seconds(3), seconds(5));
+        let (max_silence, max_lag) = (seconds(2), seconds(3));
         let mut attendance = Attendance { max_silence, max_lag, recovery, ..Default::default() };
         let (mut now, mut epoch, mut alarms) = (Instant::default(), Epoch(1), Vec::new());
         for letter in samples.chars() {
@@ -197,6 +207,17 @@ mod tests {
         }
         for samples in [".ssssbsb.", ".s.s.s......", ".s.s......s", ".s.s.s!.", ".sdsdsds"] {
             assert_eq!(after(samples), (vec![], 0), "{samples}");
+        }
+    }
+
+    #[test]
+    fn a_slow_crash_loop_is_reported_between_its_crashes() {
+        let crashes = (".".repeat(59) + "s").repeat(3);
+        for (seconds, codes) in [(59, vec!["lagging-voter"]), (62, vec![])] {
+            assert_eq!(
+                with_recovery(MAX_RECOVERY, &(crashes.clone() + &".".repeat(seconds))),
+                (codes, 120)
+            );
         }
     }
 

@@ -10,6 +10,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 const INTERVAL: Duration = Duration::from_millis(500);
+/// Keeps the response current for scripts that poll slowly.
+const AFTER_VIEW: Duration = Duration::from_secs(600);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Each denial is logged by the leader, and is unlikely to go away.
 pub(super) const DENIAL_BACKOFF: Duration = Duration::from_secs(300);
@@ -68,16 +70,23 @@ pub(super) fn local(quorum: &QuorumDescription, log_end: i64) -> Vec<Progress> {
     voters.collect()
 }
 
-/// Asks the `leader` after each of the `views`, at a limited rate.
+/// Asks the `leader` regularly, for some time after each of the `views`.
 pub(super) async fn follow(
     connector: Connector,
     leader: watch::Receiver<Option<Endpoint>>,
     mut views: watch::Receiver<()>,
     results: watch::Sender<Option<Remote>>,
 ) {
-    let mut open = None;
-    while views.changed().await.is_ok() {
-        let Some(endpoint) = leader.borrow().clone() else { continue };
+    let (mut open, mut until) = (None, Instant::now());
+    loop {
+        if until <= Instant::now() || views.has_changed().unwrap_or(true) {
+            let Ok(()) = views.changed().await else { return };
+            until = Instant::now() + AFTER_VIEW;
+        }
+        let Some(endpoint) = leader.borrow().clone() else {
+            sleep(INTERVAL).await;
+            continue;
+        };
         let reused = open.take().filter(|(to, _)| *to == endpoint);
         let describe = async {
             let mut connection = match reused {

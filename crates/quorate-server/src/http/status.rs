@@ -65,7 +65,7 @@ fn verdict(sample: &Sample) -> &'static str {
         sample.overview.as_ref().is_some_and(|it| it.health.under_replicated.is_some());
     match sample.all_findings().first() {
         Some(worst) => severity(worst),
-        None if sample.not_ready.is_some() || !is_counted => "unknown",
+        None if sample.not_ready.is_some() || !is_counted || sample.voters.is_empty() => "unknown",
         None if tolerated_failures(sample).is_some_and(|it| it < promised) => "warning",
         None => "healthy",
     }

@@ -13,7 +13,7 @@ use crate::case::Stage;
 
 /// The kinds that a start, an election or an overloaded machine can cause for a while. Any other
 /// unexpected kind fails a case at once.
-pub(super) const TRANSIENT: [&str; 11] = [
+pub(super) const TRANSIENT: [&str; 12] = [
     "stalled-disk",
     "stalled-apply",
     "no-leader",
@@ -23,6 +23,7 @@ pub(super) const TRANSIENT: [&str; 11] = [
     "majority-down",
     "stuck-voter",
     "lagging-voter",
+    "frequent-elections",
     "one-way-partition",
     "network-partition",
 ];

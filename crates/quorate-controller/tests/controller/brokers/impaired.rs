@@ -120,12 +120,24 @@ fn an_isolated_leader_hands_over_for_a_period_that_doubles() {
             [0, 2].map(|it| cluster.show(it)),
             ["leader 2 isr [1, 2, 3]", "leader 4 isr [1, 4]"]
         );
-        assert_eq!(findings(cluster), ["isolated-leader 1"]);
+        assert_eq!(findings(cluster), ["replaced-leader 1"]);
         cluster.pass(4, &ALL);
         assert_eq!((cluster.partition(0).leader, findings(cluster).len()), (1, 0));
     }
     cluster.alter(0, &[1]);
     assert_eq!(cluster.alter(0, &[2]).isr, [2], "its successor does the same");
+}
+
+#[test]
+fn a_handover_is_undone_if_all_followers_stall_on_it() {
+    for (ids, leader) in [(&[2, 3][..], 1), (&[3], 2)] {
+        let cluster = &mut cluster(true);
+        let pass = stall(cluster, ids);
+        assert_eq!(cluster.alter(0, &[1]).error_code, NEW_LEADER_ELECTED);
+        pass(cluster, 13);
+        assert_eq!(cluster.partition(0).leader, leader);
+        assert_eq!(cluster.alter(0, &[leader]).isr, [leader]);
+    }
 }
 
 #[test]

@@ -417,7 +417,7 @@ function renderVerdict(status) {
   } else if (verdict === "warning") {
     setBanner("warning", "Warning", attention);
   } else if (verdict !== "healthy") {
-    setBanner("", "Checking", "This node has not counted the partitions yet.");
+    setBanner("", "Checking", "This node cannot judge the partitions or the voters yet.");
   } else if (endangered(status)) {
     setBanner("accent", "Waiting for replicas", "Some are out of sync, as during a restart.");
   } else {
