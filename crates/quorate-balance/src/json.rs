@@ -39,7 +39,8 @@ impl Layout {
             serde_json::from_slice(json).map_err(|error| {
                 Error::Invalid(format!("{}; correct the JSON", printable(&error.to_string())))
             })?;
-        let layout = Layout { brokers, partitions, replication_factors, repair_only };
+        let layout =
+            Layout { brokers, partitions, replication_factors, repair_only, traffic: false };
         layout.validate()?;
         Ok(layout)
     }
@@ -61,6 +62,22 @@ impl Plan {
 
 pub(crate) fn shared_string<'de, D: Deserializer<'de>>(input: D) -> Result<Arc<str>, D::Error> {
     String::deserialize(input).map(Arc::from)
+}
+
+pub(crate) fn write_rate<'de, D: Deserializer<'de>>(input: D) -> Result<u64, D::Error> {
+    struct Rate;
+    impl Visitor<'_> for Rate {
+        type Value = u64;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a writeRate in whole bytes per second, 0 or more")
+        }
+
+        fn visit_u64<E: de::Error>(self, rate: u64) -> Result<u64, E> {
+            Ok(rate)
+        }
+    }
+    input.deserialize_u64(Rate)
 }
 
 fn version<'de, D: Deserializer<'de>>(input: D) -> Result<(), D::Error> {

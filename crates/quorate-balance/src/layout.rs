@@ -13,6 +13,8 @@ const MAX_PARTITIONS: usize = 4_000_000;
 const MAX_REPLICAS: usize = 16_000_000;
 /// The sum of a few loads fits in an `i64`.
 const MAX_BYTES: u64 = 1 << 61;
+/// The sum over all partitions fits in an `i64`.
+const MAX_WRITE_RATE: u64 = 1 << 40;
 const MAX_TOPIC_BYTES: usize = 249;
 
 /// Whether a broker can gain, keep or lose replicas.
@@ -57,6 +59,12 @@ pub struct Partition {
     /// The bytes of one replica.
     #[serde(default)]
     pub size: u64,
+    /// The bytes that are written per second.
+    #[serde(default, rename = "writeRate", deserialize_with = "crate::json::write_rate")]
+    pub write_rate: u64,
+    /// The brokers among `replicas` that remain, but whose copy is in a failed log directory.
+    #[serde(skip)]
+    pub lost: Vec<i32>,
     /// The partition counts as load, but its replicas are neither changed nor validated.
     #[serde(skip)]
     pub pinned: bool,
@@ -73,6 +81,8 @@ pub struct Layout {
     pub replication_factors: BTreeMap<String, usize>,
     /// Whether only the partitions that break a rule may change.
     pub repair_only: bool,
+    /// Whether to also even out the writes that each broker leads. Ignored with `repair_only`.
+    pub traffic: bool,
 }
 
 /// The changes to a [`Layout`].
@@ -93,7 +103,7 @@ pub struct Move {
     pub replicas: Vec<i32>,
 }
 
-/// The replicas, leaders and bytes of a broker.
+/// The replicas, leaders, bytes and writes of a broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Load {
     /// The number of replicas.
@@ -102,6 +112,8 @@ pub struct Load {
     pub leaders: u64,
     /// The size of the replicas.
     pub bytes: u64,
+    /// The bytes per second of the partitions with this broker as their preferred leader.
+    pub writes: u64,
 }
 
 /// The worst remaining broker's distance from its band, in percent of its share. The band runs from
@@ -114,6 +126,8 @@ pub struct Spread {
     pub leaders: f64,
     /// By the size of the replicas.
     pub bytes: f64,
+    /// The busiest broker's excess over the mean of [`Load::writes`]; 0 without writes.
+    pub writes: f64,
 }
 
 impl Partition {
@@ -138,6 +152,9 @@ impl Layout {
                 load.replicas += 1;
                 load.leaders += u64::from(position == 0);
                 load.bytes = load.bytes.saturating_add(partition.size);
+                if position == 0 {
+                    load.writes = load.writes.saturating_add(partition.write_rate);
+                }
             }
         }
         loads
@@ -150,10 +167,14 @@ impl Layout {
         let shares = Shares::new(&brokers, scored().map(|it| (it.replicas.len(), it.size)));
         let leaders = vec![scored().count() as f64 / brokers.len() as f64; brokers.len()];
         let load = |b: usize| loads[&brokers[b].id];
+        let writes = || (0..brokers.len()).map(|b| load(b).writes as f64);
+        let mean = writes().sum::<f64>() / brokers.len() as f64;
+        let busiest = writes().fold(mean, f64::max);
         Spread {
             replicas: shares::spread(&shares.replicas, true, |b| load(b).replicas as f64),
             leaders: shares::spread(&leaders, true, |b| load(b).leaders as f64),
             bytes: shares::spread(&shares.bytes, false, |b| load(b).bytes as f64),
+            writes: if mean > 0.0 { 100.0 * (busiest - mean) / mean } else { 0.0 },
         }
     }
 
@@ -197,6 +218,11 @@ impl Layout {
                 return invalid("is listed twice; remove one");
             } else if it.replicas.is_empty() && !it.pinned {
                 return invalid("has no replicas; list its current brokers");
+            } else if it.write_rate > MAX_WRITE_RATE {
+                let rate = it.write_rate;
+                return invalid(&format!(
+                    "has write rate {rate} (limit {MAX_WRITE_RATE}); give it in bytes per second"
+                ));
             }
             for id in it.replicas.iter().filter(|_| !it.pinned) {
                 let Some(last) = brokers.get_mut(id) else {
@@ -233,7 +259,9 @@ impl Plan {
     pub fn apply(&self, layout: &Layout) -> Layout {
         let mut after = layout.clone();
         for Move { index, replicas } in &self.moves {
-            after.partitions[*index].replicas.clone_from(replicas);
+            let partition = &mut after.partitions[*index];
+            partition.replicas.clone_from(replicas);
+            partition.lost.retain(|id| replicas.contains(id));
         }
         after
     }

@@ -4,7 +4,7 @@ use quorate_balance::BrokerState::{Active, Dead, Draining, Held};
 use quorate_balance::{Error, Layout, Partition, plan};
 
 use crate::check::Checker;
-use crate::generate::{Random, broker, id};
+use crate::generate::{Random, broker, id, partition};
 
 fn layout(random: &mut Random) -> Layout {
     let (brokers, racks) = (1 + random.below(8), 1 + random.below(4));
@@ -19,13 +19,13 @@ fn layout(random: &mut Random) -> Layout {
     let sizes = random.pick(&[1, 3, 100, 100_000]);
     for topic in (0..1 + random.below(4)).map(|it| format!("t{it}")) {
         let factor = 1 + random.below(3);
-        for partition in (0..1 + random.below(10)).map(id) {
+        for index in 0..1 + random.below(10) {
             random.shuffle(&mut ids);
             let count = ids.len().min(factor + usize::from(random.below(20) == 0));
             let size = random.below(sizes) as u64 * if random.below(60) == 0 { 1000 } else { 1 };
             let (topic, replicas) = (topic.as_str().into(), ids[..count].to_vec());
             let pinned = random.below(15) == 0;
-            layout.partitions.push(Partition { topic, partition, replicas, size, pinned });
+            layout.partitions.push(Partition { pinned, ..partition(topic, index, replicas, size) });
         }
         if random.below(6) == 0 {
             layout.replication_factors.insert(topic, 1 + random.below(4));

@@ -1,17 +1,16 @@
 //! Small layouts whose right result is known.
 
 use quorate_balance::BrokerState::{Dead, Draining, Held};
-use quorate_balance::{Error, Layout, Move, Partition, Spread, plan};
+use quorate_balance::{Error, Layout, Move, Spread, plan};
 
 use crate::check::Checker;
 use crate::checked;
-use crate::generate::{broker, id};
+use crate::generate::{broker, partition};
 
 /// Builds one topic from each broker's rack, and each partition's replicas and size.
 fn layout(racks: &[usize], partitions: &[(&[i32], u64)]) -> Layout {
     let partition = |(index, &(replicas, size)): (usize, &(&[i32], u64))| {
-        let (topic, replicas) = ("t".into(), replicas.to_vec());
-        Partition { topic, partition: id(index), replicas, size, pinned: false }
+        partition("t".into(), index, replicas.to_vec(), size)
     };
     Layout {
         brokers: racks.iter().enumerate().map(|(b, &rack)| broker(b, Some(rack))).collect(),
@@ -37,7 +36,7 @@ fn empty_and_balanced_layouts_need_no_plan() {
 fn shares_follow_the_racks() {
     // Broker 4 has 8 replicas. Its share is 2 and the mean is 3; the leaders' share is 1.
     let layout = layout(&[0, 0, 1, 1, 2, 2, 2, 2], &[(&[0, 2, 4][..], 10); 8]);
-    let Spread { replicas, leaders, bytes } = layout.spread();
+    let Spread { replicas, leaders, bytes, .. } = layout.spread();
     assert_eq!([replicas, leaders, bytes].map(f64::round), [250.0, 700.0, 250.0]);
     assert_eq!(Checker::new(&layout).score(&[]).map(f64::round)[..3], [250.0, 700.0, 250.0]);
     let loads = checked(&layout).apply(&layout).loads();

@@ -59,6 +59,11 @@ pub(crate) fn broker(index: usize, rack: Option<usize>) -> Broker {
     Broker { id: id(index), rack, state: BrokerState::Active, capacity: None }
 }
 
+pub(crate) fn partition(topic: Arc<str>, index: usize, replicas: Vec<i32>, size: u64) -> Partition {
+    let (partition, lost) = (id(index), Vec::new());
+    Partition { topic, partition, replicas, size, write_rate: 0, lost, pinned: false }
+}
+
 /// Returns a layout of 6 to 40 brokers. The kinds take turns.
 pub(crate) fn scored(seed: u64) -> Layout {
     use Kind::*;
@@ -121,8 +126,8 @@ pub(crate) fn layout(
                 replicas.extend(next);
                 g = (g + 1) % group_count;
             }
-            let (topic, partition, size) = (topic.clone(), id(index), random.size(median, 0.5));
-            layout.partitions.push(Partition { topic, partition, replicas, size, pinned: false });
+            let size = random.size(median, 0.5);
+            layout.partitions.push(partition(topic.clone(), index, replicas, size));
         }
     }
     // The targets assume that no partition exceeds about a tenth of a broker's bytes.

@@ -6,7 +6,7 @@ const LAYOUT: &str = r#"{"version": 1,
     "brokers": [{"id": 1, "state": "draining"},
         {"id": 2, "rack": null, "state": "active", "capacity": 18446744073709551615}],
     "partitions": [{"topic": "t", "partition": 0, "replicas": [1], "size": 50},
-        {"topic": "t", "partition": 1, "replicas": [2]}],
+        {"topic": "t", "partition": 1, "replicas": [2], "writeRate": 900}],
     "replicationFactors": {"t": 1}, "repairOnly": false}"#;
 
 #[test]
@@ -36,6 +36,12 @@ fn errors_name_the_value() {
         ("[1]", "[]", "t-0 has no replicas"),
         ("[1]", "[1, 1]", "t-0 names broker 1 twice"),
         ("[1]", "[7]", "t-0 names unknown broker 7"),
+        ("900", "-9", "`-9`, expected a writeRate in whole bytes per second, 0 or more"),
+        ("900", "0.5", "`0.5`, expected a writeRate"),
+        ("900", "1e30", "expected a writeRate"),
+        ("900", "18446744073709551615", "t-1 has write rate 18446744073709551615 (limit"),
+        ("repairOnly", "traffic", "unknown field `traffic`"),
+        ("writeRate", "lost", "unknown field `lost`"),
         ("50", "-50", "integer `-50`"),
         ("50", "18446744073709551615", "t-0 has size 18446744073709551615"),
         (r#""t": 1"#, r#""u": 1"#, "unknown topic u"),
