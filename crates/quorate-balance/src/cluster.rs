@@ -129,7 +129,7 @@ impl Node {
     }
 }
 
-/// A partition with a replica that is not dead.
+/// A partition with a replica that is neither dead nor lost.
 pub(crate) struct Part {
     /// The index in the layout.
     index: usize,
@@ -140,6 +140,8 @@ pub(crate) struct Part {
     pub(crate) original: Vec<usize>,
     /// The planned brokers, sorted.
     pub(crate) replicas: Vec<usize>,
+    /// The brokers that lost their copy. They hold no bytes of it, and cannot get a new one.
+    pub(crate) lost: Vec<usize>,
     pub(crate) is_pinned: bool,
     /// Whether the partition broke rule 1 or 2.
     pub(crate) is_repaired: bool,
@@ -148,6 +150,10 @@ pub(crate) struct Part {
 impl Part {
     pub(crate) fn usage(&self) -> Usage {
         Usage { replicas: 1, bytes: self.size, singles: (self.factor == 1).into() }
+    }
+
+    pub(crate) fn size_on(&self, b: usize) -> i64 {
+        if self.lost.contains(&b) { 0 } else { self.size }
     }
 
     /// Returns whether a replica on this broker has to be copied.
@@ -159,8 +165,10 @@ impl Part {
         self.replicas.iter().copied().filter(|&b| self.is_copy(b))
     }
 
+    /// Returns the brokers that give up an intact replica.
     pub(crate) fn removed(&self) -> impl Iterator<Item = usize> {
-        self.original.iter().copied().filter(|b| self.replicas.binary_search(b).is_err())
+        let intact = self.original.iter().copied().filter(|b| !self.lost.contains(b));
+        intact.filter(|b| self.replicas.binary_search(b).is_err())
     }
 }
 
@@ -208,6 +216,7 @@ impl<'a> Cluster<'a> {
                     size: it.size.cast_signed(),
                     replicas: Vec::with_capacity(original.len()),
                     original,
+                    lost: it.lost.iter().filter_map(find).collect(),
                     is_pinned: it.pinned,
                     is_repaired: false,
                 }
@@ -223,7 +232,7 @@ impl<'a> Cluster<'a> {
         for p in 0..cluster.parts.len() {
             for b in cluster.parts[p].original.clone() {
                 cluster.add(p, b);
-                cluster.nodes[b].initial += cluster.parts[p].size;
+                cluster.nodes[b].initial += cluster.parts[p].size_on(b);
             }
         }
         cluster
@@ -297,7 +306,7 @@ impl<'a> Cluster<'a> {
 
     fn count(&mut self, p: usize, b: usize, sign: i32) {
         let (part, node) = (&self.parts[p], &mut self.nodes[b]);
-        node.usage = node.usage.plus(sign.into(), part.usage());
+        node.usage = node.usage.plus(sign.into(), Usage { bytes: part.size_on(b), ..part.usage() });
         node.penalty = node.penalty_of(node.usage);
         node.received += if part.is_copy(b) { i64::from(sign) * part.size } else { 0 };
         self.topics[part.topic].counts.add(b, sign);
@@ -317,6 +326,12 @@ impl<'a> Cluster<'a> {
     /// Returns how all penalties change if a broker gains (1) or loses (-1) a replica.
     pub(crate) fn cost(&self, part: &Part, b: usize, sign: i32) -> f64 {
         self.nodes[b].cost(sign.into(), part.usage()) + self.topic_cost(part.topic, b, sign)
+    }
+
+    /// Returns the brokers that may become a partition's preferred leader.
+    pub(crate) fn candidates(&self, p: usize) -> impl Iterator<Item = usize> {
+        let Part { replicas, lost, .. } = &self.parts[p];
+        replicas.iter().copied().filter(|b| self.nodes[*b].is_active && !lost.contains(b))
     }
 
     /// Returns a partition's number of replicas in a rack.

@@ -90,7 +90,7 @@ pub struct Layout {
 pub struct Plan {
     /// At most one move per partition, in execution order.
     pub moves: Vec<Move>,
-    /// The indexes of the partitions whose replicas are all dead, pinned or not. They do not move.
+    /// The indexes of the partitions with only dead or lost replicas, pinned or not. They stay.
     pub unavailable: Vec<usize>,
 }
 
@@ -110,7 +110,7 @@ pub struct Load {
     pub replicas: u64,
     /// The number of partitions with this broker as their preferred leader.
     pub leaders: u64,
-    /// The size of the replicas.
+    /// The size of the replicas that are not lost.
     pub bytes: u64,
     /// The bytes per second of the partitions with this broker as their preferred leader.
     pub writes: u64,
@@ -136,22 +136,33 @@ impl Partition {
         format!("{}-{}", printable(&self.topic), self.partition)
     }
 
+    /// Returns the number of replicas that can be copied from.
+    pub(crate) fn live(&self, dead: &BTreeSet<i32>) -> usize {
+        self.replicas.iter().filter(|id| !dead.contains(id) && !self.lost.contains(id)).count()
+    }
+
     pub(crate) fn is_unavailable(&self, dead: &BTreeSet<i32>) -> bool {
-        self.replicas.iter().all(|id| dead.contains(id))
+        self.live(dead) == 0
     }
 }
 
 impl Layout {
     /// Returns the load of every broker, including the empty ones.
     pub fn loads(&self) -> BTreeMap<i32, Load> {
+        self.loads_of(self.partitions.iter())
+    }
+
+    fn loads_of<'a>(&self, partitions: impl Iterator<Item = &'a Partition>) -> BTreeMap<i32, Load> {
         let mut loads: BTreeMap<_, _> =
             self.brokers.iter().map(|broker| (broker.id, Load::default())).collect();
-        for partition in &self.partitions {
+        for partition in partitions {
             for (position, &id) in partition.replicas.iter().enumerate() {
                 let load = loads.entry(id).or_default();
                 load.replicas += 1;
                 load.leaders += u64::from(position == 0);
-                load.bytes = load.bytes.saturating_add(partition.size);
+                if !partition.lost.contains(&id) {
+                    load.bytes = load.bytes.saturating_add(partition.size);
+                }
                 if position == 0 {
                     load.writes = load.writes.saturating_add(partition.write_rate);
                 }
@@ -160,12 +171,13 @@ impl Layout {
         loads
     }
 
-    /// Measures the current replicas, without the partitions whose replicas are all dead.
+    /// Measures the current replicas, without the partitions whose replicas are all dead or lost.
     pub fn spread(&self) -> Spread {
-        let (brokers, dead, loads) = (self.remaining(), self.dead(), self.loads());
+        let (brokers, dead) = (self.remaining(), self.dead());
         let scored = || self.partitions.iter().filter(|it| !it.is_unavailable(&dead));
         let shares = Shares::new(&brokers, scored().map(|it| (it.replicas.len(), it.size)));
         let leaders = vec![scored().count() as f64 / brokers.len() as f64; brokers.len()];
+        let loads = self.loads_of(scored());
         let load = |b: usize| loads[&brokers[b].id];
         let writes = || (0..brokers.len()).map(|b| load(b).writes as f64);
         let mean = writes().sum::<f64>() / brokers.len() as f64;

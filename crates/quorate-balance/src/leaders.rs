@@ -51,7 +51,8 @@ pub(crate) fn choose(cluster: &Cluster) -> Vec<Option<usize>> {
     };
     for (p, part) in parts.iter().enumerate() {
         let leads = |b: &usize| cluster.input(p).replicas.first() == Some(&cluster.nodes[*b].id);
-        let replicas = part.replicas.iter().copied();
+        let is_fixed = part.is_pinned || (cluster.layout.repair_only && !part.is_repaired);
+        let replicas = part.replicas.iter().copied().filter(|b| is_fixed || !part.lost.contains(b));
         let other =
             replicas.clone().min_by_key(|&b| (!cluster.nodes[b].is_active, !part.is_copy(b)));
         if let Some(b) = replicas.clone().find(leads).or(other.filter(|_| !part.is_pinned)) {
@@ -137,10 +138,8 @@ impl Leaders<'_> {
     fn even_out(&mut self, partitions: &[usize], aim: Aim) {
         let mut led = Led::new();
         for &p in partitions {
-            for &b in &self.cluster.parts[p].replicas {
-                if self.cluster.nodes[b].is_active {
-                    led.entry(b).or_default().extend((self.chosen[p] == Some(b)).then_some(p));
-                }
+            for b in self.cluster.candidates(p) {
+                led.entry(b).or_default().extend((self.chosen[p] == Some(b)).then_some(p));
             }
         }
         let mut sources: Vec<usize> = led.keys().copied().collect();
@@ -186,9 +185,7 @@ impl Leaders<'_> {
             for (tried, &p) in led[&a].iter().enumerate() {
                 let part = &self.cluster.parts[p];
                 let topic = Aim::Topic(part.topic);
-                for &b in
-                    part.replicas.iter().filter(|&&b| b != a && self.cluster.nodes[b].is_active)
-                {
+                for b in self.cluster.candidates(p).filter(|&b| b != a) {
                     if reached.contains_key(&b)
                         || exhausted.contains(&b)
                         || (aim == Aim::Totals && self.cost(topic, b, 0) > self.cost(topic, a, -1))

@@ -15,6 +15,11 @@
 //! 5. The same layout gives the same plan. A balanced layout, or the result of a plan, gives an
 //!    empty plan.
 //!
+//! A *lost* replica breaks rule 1 like one on a dead broker, even if its broker is held. That
+//! broker gets no new replica of the partition in the same plan, though a second plan may use it.
+//! If rules 1 and 2 leave no other broker, the lost replica stays, and never becomes the preferred
+//! leader. A lower replication factor drops lost replicas first, even against rule 2.
+//!
 //! A broker's *share* is its load if each partition were divided as equally as rule 2 allows. A
 //! layout is *balanced* if its [`Spread`] is within 5 %, and evening out every topic would move at
 //! most 1 % of the replicas and 2 % of the leaders.
@@ -61,7 +66,7 @@ pub fn plan(layout: &Layout) -> Result<Plan, Error> {
     let (mut plan, mut is_complete) = attempts(layout)?;
     for _ in 0..MAX_EXTENSIONS {
         if !is_complete
-            && let Ok((next, is_last)) = attempts(&plan.apply(layout))
+            && let Ok((next, is_last)) = attempts(&continued(layout, &plan))
             && !next.moves.is_empty()
             && let Some(moves) = order::join(layout, &plan.moves, next.moves)
         {
@@ -71,6 +76,14 @@ pub fn plan(layout: &Layout) -> Result<Plan, Error> {
         }
     }
     Ok(plan)
+}
+
+/// Returns the layout from which a plan is extended. Unlike [`Plan::apply`], it keeps the brokers
+/// that lost a replica, so that the extension does not return the partition to them.
+fn continued(layout: &Layout, plan: &Plan) -> Layout {
+    let mut after = layout.clone();
+    plan.moves.iter().for_each(|it| after.partitions[it.index].replicas.clone_from(&it.replicas));
+    after
 }
 
 /// Tries other packings while space is lacking. Also returns whether the plan was free to use all

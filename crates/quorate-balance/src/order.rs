@@ -22,7 +22,7 @@ pub(crate) fn partitions(cluster: &Cluster) -> Result<Vec<usize>, Error> {
     let mut pending: Vec<usize> = (0..cluster.parts.len()).collect();
     pending.sort_by_cached_key(|&p| {
         let replicas = &cluster.input(p).replicas;
-        let live = replicas.iter().filter(|id| !dead.contains(id)).count();
+        let live = cluster.input(p).live(&dead);
         (if live < replicas.len() { live } else { usize::MAX }, !cluster.parts[p].is_repaired)
     });
     let mut bytes: Vec<i64> = nodes.iter().map(|node| node.initial).collect();
@@ -83,7 +83,8 @@ pub(crate) fn join(layout: &Layout, first: &[Move], second: Vec<Move>) -> Option
     for Move { index, replicas } in &moves {
         let before = &layout.partitions[*index];
         let size = before.size.cast_signed();
-        for &id in before.replicas.iter().filter(|id| !replicas.contains(id)) {
+        let intact = before.replicas.iter().filter(|id| !before.lost.contains(id));
+        for &id in intact.filter(|id| !replicas.contains(id)) {
             free.entry(id).and_modify(|free| *free += size);
         }
         for id in replicas.iter().filter(|id| size > 0 && !before.replicas.contains(id)) {

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use crate::Error;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Part};
 
 /// How to choose among the brokers that have space for a new replica.
 #[derive(Clone, Copy, PartialEq)]
@@ -23,10 +23,27 @@ pub(crate) fn run(cluster: &mut Cluster, fit: Fit) -> Result<(), Error> {
     let active: Vec<usize> = cluster.shares.racks.iter().map(count).collect();
     let mut broken: Vec<usize> = (0..cluster.parts.len())
         .filter(|&p| !cluster.parts[p].is_pinned)
-        .filter(|&p| breaks_factor(cluster, p) || can_use_more_racks(cluster, p, &active))
+        .filter(|&p| {
+            has_lost(&cluster.parts[p])
+                || breaks_factor(cluster, p)
+                || can_use_more_racks(cluster, p, &active)
+        })
         .collect();
     broken.sort_by_key(|&p| Reverse(cluster.parts[p].size));
-    broken.into_iter().try_for_each(|p| place(cluster, p, fit))
+    let dead = cluster.layout.dead();
+    for p in broken {
+        place(cluster, p, fit, cluster.input(p).live(&dead))?;
+        if breaks_factor(cluster, p) {
+            check_racks(cluster, p)?;
+        }
+        cluster.parts[p].is_repaired =
+            breaks_factor(cluster, p) || cluster.parts[p].added().next().is_some();
+    }
+    Ok(())
+}
+
+fn has_lost(part: &Part) -> bool {
+    part.lost.iter().any(|b| part.original.contains(b))
 }
 
 fn breaks_factor(cluster: &Cluster, p: usize) -> bool {
@@ -47,15 +64,16 @@ fn can_use_more_racks(cluster: &Cluster, p: usize, active: &[usize]) -> bool {
 }
 
 /// Keeps the held replicas, and adds each other one to a rack with the fewest. Preferring the
-/// current brokers among those racks gives the fewest copies.
-fn place(cluster: &mut Cluster, p: usize, fit: Fit) -> Result<(), Error> {
+/// current brokers among those racks gives the fewest copies. A lost replica is the last choice,
+/// and never takes the place of one of the `live` ones.
+fn place(cluster: &mut Cluster, p: usize, fit: Fit, live: usize) -> Result<(), Error> {
     let (input, factor) = (cluster.input(p), cluster.parts[p].factor);
     let mut in_rack = vec![0; cluster.shares.racks.len()];
     let mut is_used = vec![false; cluster.nodes.len()];
     let mut held = Vec::new();
-    cluster.parts[p].is_repaired = true;
+    let mut max_lost = factor.saturating_sub(live);
     for b in cluster.parts[p].replicas.clone() {
-        if cluster.nodes[b].is_active {
+        if cluster.nodes[b].is_active || cluster.parts[p].lost.contains(&b) {
             cluster.remove(p, b);
         } else {
             held.push(cluster.nodes[b].id);
@@ -68,7 +86,11 @@ fn place(cluster: &mut Cluster, p: usize, fit: Fit) -> Result<(), Error> {
     }
     for usable in held.len()..factor {
         let (part, nodes) = (&cluster.parts[p], &cluster.nodes);
-        let level = |b: usize| (nodes[b].is_active && !is_used[b]).then(|| in_rack[nodes[b].rack]);
+        let is_usable = |b: usize| match part.lost.contains(&b) {
+            true => max_lost > 0 && !part.is_copy(b),
+            false => nodes[b].is_active,
+        };
+        let level = |b: usize| (is_usable(b) && !is_used[b]).then(|| in_rack[nodes[b].rack]);
         let lowest = (0..nodes.len()).filter_map(level).min();
         let is_open = |b: &usize| lowest.is_some() && level(*b) == lowest;
         let rank = |b: usize| {
@@ -82,24 +104,39 @@ fn place(cluster: &mut Cluster, p: usize, fit: Fit) -> Result<(), Error> {
             (missing, cost, nodes[b].usage.replicas as f64 / cluster.shares.replicas[b])
         };
         let best = |brokers: &mut dyn Iterator<Item = usize>| {
-            let ranked = brokers.filter(is_open).map(|b| (rank(b), b));
+            let ranked =
+                brokers.filter(|b| is_open(b) && !part.lost.contains(b)).map(|b| (rank(b), b));
             ranked.reduce(|best, next| if next.0 < best.0 { next } else { best })
         };
         let kept = best(&mut part.original.iter().copied());
-        let Some((_, b)) = kept.or_else(|| best(&mut (0..nodes.len()))) else {
+        let intact = kept.or_else(|| best(&mut (0..nodes.len()))).map(|(_, b)| b);
+        let Some(b) = intact.or_else(|| part.lost.iter().copied().filter(is_open).min()) else {
             return Err(Error::TooFewBrokers { partition: input.name(), factor, usable });
         };
+        max_lost -= usize::from(intact.is_none());
         in_rack[nodes[b].rack] += 1;
         is_used[b] = true;
         cluster.add(p, b);
     }
-    // A copy into a crowded rack would have to be repeated when the held broker returns.
-    let most = cluster.parts[p].added().map(|b| in_rack[cluster.nodes[b].rack]).max().unwrap_or(0);
-    let mut unused = cluster.nodes.iter().zip(is_used).filter(|(_, is_used)| !is_used);
-    match unused.find(|(node, _)| in_rack[node.rack] + 2 <= most) {
-        Some((node, _)) if breaks_factor(cluster, p) => {
-            Err(Error::TooFewRacks { partition: input.name(), broker: node.id })
+    Ok(())
+}
+
+/// Refuses a copy into a crowded rack, which would have to be repeated when a held broker returns.
+/// The replacements of lost replicas are exempt.
+fn check_racks(cluster: &Cluster, p: usize) -> Result<(), Error> {
+    let (part, nodes) = (&cluster.parts[p], &cluster.nodes);
+    let mut in_rack = vec![0; cluster.shares.racks.len()];
+    part.replicas.iter().for_each(|&b| in_rack[nodes[b].rack] += 1);
+    let mut levels: Vec<usize> = part.added().map(|b| in_rack[nodes[b].rack]).collect();
+    levels.sort_unstable();
+    let is_unused = |b: &usize| part.replicas.binary_search(b).is_err();
+    let replaced = part.lost.iter().copied().filter(is_unused).count();
+    let most = levels.into_iter().nth_back(replaced).unwrap_or(0);
+    let mut emptier = (0..nodes.len()).filter(|&b| in_rack[nodes[b].rack] + 2 <= most);
+    match emptier.find(|b| is_unused(b) && !part.lost.contains(b)) {
+        Some(b) => {
+            Err(Error::TooFewRacks { partition: cluster.input(p).name(), broker: nodes[b].id })
         }
-        _ => Ok(()),
+        None => Ok(()),
     }
 }

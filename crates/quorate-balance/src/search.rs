@@ -117,9 +117,11 @@ impl Search<'_, '_> {
         part.is_repaired || (!part.is_pinned && self.may_copy())
     }
 
-    fn is_source(&self, a: usize) -> bool {
+    fn is_source(&self, part: &Part, a: usize) -> bool {
         let node = &self.cluster.nodes[a];
-        node.is_active && (self.scope != Scope::Relief || node.is_overcommitted())
+        node.is_active
+            && !part.lost.contains(&a)
+            && (self.scope != Scope::Relief || node.is_overcommitted())
     }
 
     /// Returns the price of one copy. A huge partition unbalances any broker, so it has a surcharge
@@ -136,6 +138,7 @@ impl Search<'_, '_> {
         let (from, to) = (cluster.nodes[a].rack, cluster.nodes[b].rack);
         if !cluster.nodes[b].is_active
             || part.replicas.contains(&b)
+            || part.lost.contains(&b)
             || (from != to && cluster.in_rack(part, from) <= cluster.in_rack(part, to))
         {
             return None;
@@ -191,7 +194,7 @@ impl Search<'_, '_> {
         let part = Some(&cluster.parts[p]).filter(|part| self.is_movable(part))?;
         let origins: Vec<usize> = part.removed().collect();
         let (mut best, mut lowest) = (None, -EPSILON);
-        for &a in part.replicas.iter().filter(|&&a| self.is_source(a)) {
+        for &a in part.replicas.iter().filter(|&&a| self.is_source(part, a)) {
             let leaving = cluster.cost(part, a, -1);
             let mut consider = |b: usize| {
                 if (part.size == 0 || part.size <= cluster.nodes[b].free(0))
@@ -239,7 +242,7 @@ impl Search<'_, '_> {
             for position in 0..self.cluster.parts[p].factor {
                 let part = &self.cluster.parts[p];
                 let a = part.replicas[position];
-                if !self.is_source(a) {
+                if !self.is_source(part, a) {
                     continue;
                 }
                 let nodes = &self.cluster.nodes;
@@ -274,7 +277,7 @@ impl Search<'_, '_> {
         let cluster = &*self.cluster;
         let (ours, theirs) = (&cluster.parts[p], &cluster.parts[q]);
         let (from, to) = (&cluster.nodes[a], &cluster.nodes[b]);
-        if !self.is_movable(theirs) || !theirs.replicas.contains(&b) {
+        if !self.is_movable(theirs) || !theirs.replicas.contains(&b) || theirs.lost.contains(&b) {
             return None;
         }
         let change = ours.usage().plus(-1, theirs.usage());

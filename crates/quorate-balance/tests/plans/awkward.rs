@@ -6,7 +6,7 @@ use quorate_balance::{Error, Layout, Partition, plan};
 use crate::check::Checker;
 use crate::generate::{Random, broker, id, partition};
 
-fn layout(random: &mut Random) -> Layout {
+pub(crate) fn layout(random: &mut Random) -> Layout {
     let (brokers, racks) = (1 + random.below(8), 1 + random.below(4));
     let mut layout = Layout { repair_only: random.below(3) == 0, ..Layout::default() };
     for b in 0..brokers {

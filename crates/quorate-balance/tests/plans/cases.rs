@@ -8,7 +8,7 @@ use crate::checked;
 use crate::generate::{broker, partition};
 
 /// Builds one topic from each broker's rack, and each partition's replicas and size.
-fn layout(racks: &[usize], partitions: &[(&[i32], u64)]) -> Layout {
+pub(crate) fn layout(racks: &[usize], partitions: &[(&[i32], u64)]) -> Layout {
     let partition = |(index, &(replicas, size)): (usize, &(&[i32], u64))| {
         partition("t".into(), index, replicas.to_vec(), size)
     };
@@ -19,7 +19,7 @@ fn layout(racks: &[usize], partitions: &[(&[i32], u64)]) -> Layout {
     }
 }
 
-fn to(index: usize, replicas: &[i32]) -> Move {
+pub(crate) fn to(index: usize, replicas: &[i32]) -> Move {
     Move { index, replicas: replicas.to_vec() }
 }
 

@@ -54,7 +54,9 @@ impl<'a> Checker<'a> {
     }
 
     pub(crate) fn is_unavailable(&self, it: &Partition) -> bool {
-        it.replicas.iter().all(|id| self.brokers[id].state == BrokerState::Dead)
+        it.replicas
+            .iter()
+            .all(|id| self.brokers[id].state == BrokerState::Dead || it.lost.contains(id))
     }
 
     fn per_rack(&self, replicas: &[i32]) -> Vec<usize> {
@@ -65,7 +67,8 @@ impl<'a> Checker<'a> {
 
     /// Rule 1, and that held brokers neither gain nor lose.
     fn has_brokers(&self, it: &Partition, replicas: &[i32]) -> bool {
-        let is_held = |id: &&i32| self.brokers[id].state == BrokerState::Held;
+        let is_held =
+            |id: &&i32| self.brokers[id].state == BrokerState::Held && !it.lost.contains(id);
         let mut held = replicas.iter().chain(&it.replicas).filter(is_held);
         replicas.len() == self.factor(it)
             && replicas.iter().all(|id| self.remaining.contains_key(id))
@@ -114,12 +117,50 @@ impl<'a> Checker<'a> {
         all
     }
 
+    /// Returns the active brokers that could take over a replica, each with the number of other
+    /// replicas in its rack, less those in the current rack.
+    fn receivers(&self, (it, after): Change, from: i32) -> Vec<(i32, i32)> {
+        let others = |id: i32| -> i32 {
+            let is_near = |other| self.brokers[other].rack == self.brokers[&id].rack;
+            after.iter().map(|other| i32::from(*other != from && is_near(other))).sum()
+        };
+        let unused = self.brokers.keys().filter(|id| !after.contains(id) && !it.lost.contains(id));
+        unused
+            .filter(|&&id| self.is_active(id))
+            .map(|&id| (id, others(id) - others(from)))
+            .collect()
+    }
+
+    fn is_active(&self, id: i32) -> bool {
+        self.brokers[&id].state == BrokerState::Active
+    }
+
+    /// Checks a partition that has lost replicas.
+    fn lost_rules(&self, it: &Partition, after: &[i32]) -> Result<(), &'static str> {
+        let live = intact(it).filter(|id| self.brokers[id].state != BrokerState::Dead).count();
+        let (lost, kept): (Vec<i32>, Vec<i32>) = after.iter().partition(|id| it.lost.contains(id));
+        let can_move = |id, most| self.receivers((it, after), id).iter().any(|it| it.1 <= most);
+        if kept.len() < live.min(after.len()) {
+            Err("fewer intact replicas")
+        } else if after != it.replicas && lost.contains(&after[0]) {
+            Err("a lost replica leads")
+        } else if lost.iter().any(|&id| can_move(id, 0)) {
+            Err("a lost replica stays")
+        } else if kept.iter().any(|&id| self.is_active(id) && can_move(id, -1)) {
+            Err("rule 2")
+        } else {
+            Ok(())
+        }
+    }
+
     /// Returns the first violation of rules 1 to 4.
     pub(crate) fn rules(&self, moves: &[Move]) -> Result<(), String> {
         for (it, after) in self.changes(moves).into_iter().filter(|(it, _)| !it.pinned) {
             let fail = |rule| Err(format!("{rule}: {it:?} becomes {after:?}"));
             if !self.has_brokers(it, after) {
                 return fail("rule 1");
+            } else if !it.lost.is_empty() {
+                self.lost_rules(it, after).or_else(fail)?;
             } else if !self.has_racks(after) && self.fewest_copies(it).is_some() {
                 return fail("rule 2");
             } else if self.layout.repair_only && after != it.replicas {
@@ -131,7 +172,7 @@ impl<'a> Checker<'a> {
         }
         let mut bytes: BTreeMap<i32, u128> = BTreeMap::new();
         for it in &self.layout.partitions {
-            it.replicas.iter().for_each(|&id| *bytes.entry(id).or_default() += u128::from(it.size));
+            intact(it).for_each(|&id| *bytes.entry(id).or_default() += u128::from(it.size));
         }
         let within = |id: i32, bytes: u128, percent: u128| match self.brokers[&id].capacity {
             Some(capacity) if bytes * 100 > u128::from(capacity) * percent => {
@@ -154,7 +195,7 @@ impl<'a> Checker<'a> {
                 receivers.insert(id);
                 within(id, bytes[&id], 90)?;
             }
-            for &id in it.replicas.iter().filter(|id| !replicas.contains(id)) {
+            for &id in intact(it).filter(|id| !replicas.contains(id)) {
                 *bytes.entry(id).or_default() -= u128::from(it.size);
             }
         }
@@ -251,6 +292,10 @@ impl<'a> Checker<'a> {
             copied / need.1.max(1.0),
         ]
     }
+}
+
+fn intact(it: &Partition) -> impl Iterator<Item = &i32> {
+    it.replicas.iter().filter(|id| !it.lost.contains(id))
 }
 
 fn copies((it, after): &Change) -> usize {

@@ -5,6 +5,7 @@ mod cases;
 mod check;
 mod generate;
 mod json;
+mod lost;
 
 use quorate_balance::{BrokerState, Layout, Plan, plan};
 
