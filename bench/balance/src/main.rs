@@ -66,6 +66,9 @@ fn scale(brokers: usize, partitions: usize) -> Result<Value> {
     let peak_kib = number("/proc/self/status", "VmHWM:")?;
     let checker = Checker::new(&layout);
     checker.rules(&moves)?;
+    if checker.crowding(&moves) > 1.0 {
+        return Err("a topic stays crowded".into());
+    }
     for ((name, limit), value) in TARGETS.into_iter().zip(checker.score(&moves)) {
         if value > limit {
             return Err(format!("{name} is {value} (limit {limit})").into());

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::shares::{BALANCED_PERCENT, Band, Shares, spread};
-use crate::topics::{Counts, step_cost};
+use crate::topics::{Counts, crowding, step_cost};
 use crate::{BrokerState, Layout, Move, Partition};
 
 /// The cost of the first replica outside a band. The relative distance is added for later ones.
@@ -176,6 +176,8 @@ impl Part {
 pub(crate) struct Topic {
     pub(crate) parts: Range<usize>,
     pub(crate) counts: Counts,
+    /// Whether all partitions are pinned. The topic's spread is then no reason for a plan.
+    pub(crate) is_pinned: bool,
     /// Each replication factor, with its number of partitions.
     factors: Vec<(usize, f64)>,
     /// The mean replicas per broker.
@@ -281,6 +283,7 @@ impl<'a> Cluster<'a> {
             self.topics.push(Topic {
                 parts: start..start + parts.len(),
                 counts: Counts::new(replicas, brokers),
+                is_pinned: parts.iter().all(|part| part.is_pinned),
                 mean: replicas as f64 / brokers as f64,
                 factors: factors.into_iter().collect(),
                 weight: weight * (1.0 + size / self.mean_size),
@@ -316,6 +319,12 @@ impl<'a> Cluster<'a> {
         topic.factors.iter().map(|&(factor, count)| count * self.shares.fraction(factor, b)).sum()
     }
 
+    /// Returns the [`crowding`] of a topic's replicas on a broker.
+    pub(crate) fn crowding(&self, topic: usize, b: usize) -> f64 {
+        let topic = &self.topics[topic];
+        crowding(topic.counts.get(b), self.topic_share(topic, b))
+    }
+
     /// Returns how a topic's penalty changes if a broker gains (1) or loses (-1) a replica.
     pub(crate) fn topic_cost(&self, topic: usize, b: usize, sign: i32) -> f64 {
         let topic = &self.topics[topic];
@@ -340,7 +349,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Returns whether the replicas are even enough that nothing should be copied, with the
-    /// limits multiplied by `margin`.
+    /// limits multiplied by `margin`. Rule 6 is checked separately.
     pub(crate) fn is_balanced(&self, margin: f64) -> bool {
         let (nodes, shares) = (&self.nodes, &self.shares);
         let misplaced = |it: &Topic| it.counts.misplaced(nodes.len(), |b| self.topic_share(it, b));
@@ -352,7 +361,7 @@ impl<'a> Cluster<'a> {
         ];
         spreads.iter().all(|&percent| percent <= margin * BALANCED_PERCENT)
             && !nodes.iter().any(|node| node.is_active && node.is_full())
-            && 100.0 * self.topics.iter().map(misplaced).sum::<f64>()
+            && 100.0 * self.topics.iter().filter(|it| !it.is_pinned).map(misplaced).sum::<f64>()
                 <= margin * shares.replicas.iter().sum::<f64>()
     }
 

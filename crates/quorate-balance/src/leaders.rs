@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::cluster::Cluster;
 use crate::shares::{BALANCED_PERCENT, Band, EPSILON, spread};
-use crate::topics::{Counts, step_cost};
+use crate::topics::{Counts, crowding, crowds, step_cost};
 
 /// A path ends at the best broker that so many partitions offer, or else at the first useful one.
 const ENOUGH_CHOICES: usize = 32;
@@ -15,11 +15,13 @@ const ENOUGH_CHOICES: usize = 32;
 /// The measure that a path improves.
 #[derive(Clone, Copy, PartialEq)]
 enum Aim {
+    /// Rule 6 for one topic, with partitions of that topic.
+    Bound(usize),
     /// The spread of one topic, with partitions of that topic.
     Topic(usize),
     /// The brokers' totals, without making a topic less even.
     Totals,
-    /// The brokers' totals, even at the expense of topics.
+    /// The brokers' totals, even at the expense of topics. A rebalance still keeps rule 6.
     TotalsOnly,
 }
 
@@ -61,8 +63,9 @@ pub(crate) fn choose(cluster: &Cluster) -> Vec<Option<usize>> {
     }
     // Partitions that move anyway come first, which keeps the plan short.
     leaders.improve(|p| parts[p].is_repaired || parts[p].added().next().is_some());
-    if !cluster.layout.repair_only && !leaders.is_balanced() {
-        leaders.improve(|p| !parts[p].is_pinned);
+    if !cluster.layout.repair_only {
+        leaders.spread_crowded_topics();
+        leaders.balance();
     }
     leaders.chosen
 }
@@ -82,8 +85,26 @@ impl Leaders<'_> {
         self.cluster.topics[topic].parts.len() as f64 / self.totals.len() as f64
     }
 
+    fn crowding(&self, topic: usize, b: usize) -> f64 {
+        crowding(self.topics[topic].get(b), self.topic_share(topic))
+    }
+
+    /// Returns whether `aim` lets a partition of a topic pass from `a` to `b`.
+    fn allows(&self, aim: Aim, topic: usize, a: usize, b: usize) -> bool {
+        match aim {
+            Aim::Totals => {
+                self.cost(Aim::Topic(topic), b, 0) <= self.cost(Aim::Topic(topic), a, -1)
+            }
+            Aim::TotalsOnly if !self.cluster.layout.repair_only => {
+                !crowds(self.crowding(topic, a), self.crowding(topic, b))
+            }
+            _ => true,
+        }
+    }
+
     fn misplaced(&self) -> f64 {
-        let topics = self.topics.iter().enumerate();
+        let topics =
+            self.topics.iter().enumerate().filter(|it| !self.cluster.topics[it.0].is_pinned);
         topics.map(|(topic, it)| it.misplaced(self.totals.len(), |_| self.topic_share(topic))).sum()
     }
 
@@ -102,13 +123,34 @@ impl Leaders<'_> {
         (self.totals.iter().map(|&total| self.penalty(total)).sum(), self.misplaced())
     }
 
+    /// Returns whether a partition's leader may change.
+    fn is_open(&self, p: usize) -> bool {
+        !self.cluster.parts[p].is_pinned
+            && self.chosen[p].is_some_and(|b| self.cluster.nodes[b].is_active)
+    }
+
+    /// Satisfies rule 6 as far as the replicas allow. No later step makes a topic more crowded.
+    fn spread_crowded_topics(&mut self) {
+        for (topic, it) in self.cluster.topics.iter().enumerate() {
+            let open: Vec<usize> = it.parts.clone().filter(|&p| self.is_open(p)).collect();
+            if open.iter().filter_map(|&p| self.chosen[p]).any(|b| self.crowding(topic, b) > 0.0) {
+                self.even_out(&open, Aim::Bound(topic));
+            }
+        }
+    }
+
+    fn balance(&mut self) {
+        if !self.is_balanced() {
+            self.improve(|_| true);
+        }
+    }
+
     /// Repeats a round until it is no improvement, and discards that round. A second plan starts
     /// with the same round, and so changes nothing.
     fn improve(&mut self, may_change: impl Fn(usize) -> bool) {
         let parts = &self.cluster.parts;
-        let is_active = |p: usize| self.chosen[p].is_some_and(|b| self.cluster.nodes[b].is_active);
         let open: Vec<usize> =
-            (0..parts.len()).filter(|&p| may_change(p) && is_active(p)).collect();
+            (0..parts.len()).filter(|&p| may_change(p) && self.is_open(p)).collect();
         loop {
             let mut next = self.clone();
             for topic in open.chunk_by(|&p, &q| parts[p].topic == parts[q].topic) {
@@ -126,6 +168,7 @@ impl Leaders<'_> {
     /// Returns the cost of a broker's next leader (0), or of the last one that it has (-1).
     fn cost(&self, aim: Aim, b: usize, offset: i32) -> f64 {
         match aim {
+            Aim::Bound(topic) => (self.crowding(topic, b) + f64::from(offset + 1)).max(0.0),
             Aim::Topic(topic) => {
                 let share = self.topic_share(topic);
                 step_cost(self.topics[topic].get(b) + offset, share, share)
@@ -183,12 +226,11 @@ impl Leaders<'_> {
         while let Some(a) = queue.pop_front() {
             let mut best = None;
             for (tried, &p) in led[&a].iter().enumerate() {
-                let part = &self.cluster.parts[p];
-                let topic = Aim::Topic(part.topic);
+                let topic = self.cluster.parts[p].topic;
                 for b in self.cluster.candidates(p).filter(|&b| b != a) {
                     if reached.contains_key(&b)
                         || exhausted.contains(&b)
-                        || (aim == Aim::Totals && self.cost(topic, b, 0) > self.cost(topic, a, -1))
+                        || !self.allows(aim, topic, a, b)
                     {
                         continue;
                     }

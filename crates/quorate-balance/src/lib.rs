@@ -14,6 +14,8 @@
 //! 4. A repair changes only the partitions that break rule 1 or 2, with the fewest copies.
 //! 5. The same layout gives the same plan. A balanced layout, or the result of a plan, gives an
 //!    empty plan.
+//! 6. After a rebalance, no broker exceeds its rounded-up share of a topic's replicas or leaders by
+//!    more than one, as far as rules 1 to 3 and pinned partitions allow. This outranks the totals.
 //!
 //! A *lost* replica breaks rule 1 like one on a dead broker, even if its broker is held. That
 //! broker gets no new replica of the partition in the same plan, though a second plan may use it.
@@ -21,8 +23,9 @@
 //! leader. A lower replication factor drops lost replicas first, even against rule 2.
 //!
 //! A broker's *share* is its load if each partition were divided as equally as rule 2 allows. A
-//! layout is *balanced* if its [`Spread`] is within 5 %, and evening out every topic would move at
-//! most 1 % of the replicas and 2 % of the leaders.
+//! layout is *balanced* if it follows rule 6, its [`Spread`] of replicas, leaders and bytes is
+//! within 5 %, and evening out every topic that is not wholly pinned would move at most 1 % of the
+//! replicas and 2 % of the leaders.
 //!
 //! # Algorithm
 //!
@@ -31,6 +34,7 @@
 //!    topics that are far from their shares, and a price for each copy. The price falls in steps,
 //!    so the most useful moves come first. It ends with a balanced layout or a local minimum. A
 //!    second plan would pay the full price for every move from there, and therefore finds none.
+//!    Replicas that still break rule 6 then move at any price, and the search resumes if needed.
 //! 3. `leaders` evens out the preferred leaders along augmenting paths, which copies nothing.
 //! 4. `order` sorts the moves so that space is freed before it is needed.
 //!

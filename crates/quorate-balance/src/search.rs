@@ -6,6 +6,7 @@
 use crate::Error;
 use crate::cluster::{Cluster, Node, Part};
 use crate::shares::EPSILON;
+use crate::topics::crowds;
 
 /// The price of a copy falls by a constant ratio from the first to the last.
 const FIRST_PRICE: f64 = 1.5;
@@ -60,21 +61,16 @@ pub(crate) fn run(cluster: &mut Cluster) -> Result<(), Error> {
     search.scope = Scope::Repair;
     search.converge();
     check_space(search.cluster)?;
-    if !search.cluster.layout.repair_only && !search.cluster.is_balanced(1.0) {
-        (search.scope, search.price) = (Scope::All, FIRST_PRICE);
-        let mut step = 0;
-        while search.price > LAST_PRICE {
-            step += 1;
-            search.move_replicas();
-            if step % STEPS_PER_SAVING == 0 {
-                search.swap_replicas(Swap::Saving);
-                if search.cluster.is_balanced(MARGIN) {
-                    return Ok(());
-                }
+    if !search.cluster.layout.repair_only {
+        search.scope = Scope::All;
+        for _ in 0..MAX_PASSES {
+            if !search.cluster.is_balanced(1.0) {
+                search.balance();
             }
-            search.price *= PRICE_RATIO;
+            if !search.spread_crowded_topics() {
+                break;
+            }
         }
-        search.converge();
     }
     Ok(())
 }
@@ -101,6 +97,63 @@ fn sample(list: &[usize], seed: usize) -> impl Iterator<Item = usize> {
 }
 
 impl Search<'_, '_> {
+    /// Lowers the price until the layout is balanced, or at a local minimum.
+    fn balance(&mut self) {
+        self.price = FIRST_PRICE;
+        let mut step = 0;
+        while self.price > LAST_PRICE {
+            step += 1;
+            self.move_replicas();
+            if step % STEPS_PER_SAVING == 0 {
+                self.swap_replicas(Swap::Saving);
+                if self.cluster.is_balanced(MARGIN) {
+                    return;
+                }
+            }
+            self.price *= PRICE_RATIO;
+        }
+        self.converge();
+    }
+
+    /// Moves the replicas that break rule 6, at any price. Returns whether it moved any.
+    fn spread_crowded_topics(&mut self) -> bool {
+        let cluster = &*self.cluster;
+        let mut crowded = Vec::new();
+        for (p, part) in cluster.parts.iter().enumerate().filter(|(_, part)| !part.is_pinned) {
+            let sources = cluster.candidates(p).filter(|&a| cluster.crowding(part.topic, a) > 0.0);
+            crowded.extend(sources.map(|a| (!part.is_copy(a), part.size, p, a)));
+        }
+        // Redirecting a planned copy is free, and small replicas are the next cheapest.
+        crowded.sort_unstable();
+        let mut has_changed = false;
+        for (_, size, p, a) in crowded {
+            let (cluster, part) = (&*self.cluster, &self.cluster.parts[p]);
+            let excess = cluster.crowding(part.topic, a);
+            if excess <= 0.0 {
+                continue;
+            }
+            let best = self
+                .active
+                .iter()
+                .filter(|&&b| size == 0 || size <= cluster.nodes[b].free(0))
+                .filter_map(|&b| Some((self.move_price(part, a, b)?, b)))
+                .filter(|&(_, b)| cluster.crowding(part.topic, b) + 1.0 < excess)
+                .map(|(price, b)| (price + cluster.cost(part, b, 1), b))
+                .min_by(|x, y| x.0.total_cmp(&y.0));
+            if let Some((_, b)) = best {
+                self.apply(p, a, b);
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+
+    /// Returns whether rule 6 forbids a move, unless that relieves a full disk.
+    fn crowds(&self, part: &Part, a: usize, b: usize) -> bool {
+        let crowding = |b| self.cluster.crowding(part.topic, b);
+        self.scope == Scope::All && crowds(crowding(a), crowding(b))
+    }
+
     fn converge(&mut self) {
         for _ in 0..MAX_PASSES {
             if !self.move_replicas() && !self.swap_replicas(Swap::Balancing) {
@@ -196,12 +249,13 @@ impl Search<'_, '_> {
         let (mut best, mut lowest) = (None, -EPSILON);
         for &a in part.replicas.iter().filter(|&&a| self.is_source(part, a)) {
             let leaving = cluster.cost(part, a, -1);
+            let relieves = part.size > 0 && cluster.nodes[a].is_full();
             let mut consider = |b: usize| {
                 if (part.size == 0 || part.size <= cluster.nodes[b].free(0))
                     && let Some(price) = self.move_price(part, a, b)
                 {
                     let cost = leaving + price + cluster.cost(part, b, 1);
-                    if cost < lowest {
+                    if cost < lowest && (relieves || !self.crowds(part, a, b)) {
                         (best, lowest) = (Some((a, b)), cost);
                     }
                 }
@@ -288,6 +342,10 @@ impl Search<'_, '_> {
         }
         cost += self.move_price(ours, a, b)? + self.move_price(theirs, b, a)?;
         if cost < -EPSILON && ours.topic != theirs.topic {
+            let relieves = change.bytes != 0 && if change.bytes > 0 { from } else { to }.is_full();
+            if !relieves && (self.crowds(ours, a, b) || self.crowds(theirs, b, a)) {
+                return None;
+            }
             cost += cluster.topic_cost(ours.topic, a, -1) + cluster.topic_cost(ours.topic, b, 1);
             cost +=
                 cluster.topic_cost(theirs.topic, b, -1) + cluster.topic_cost(theirs.topic, a, 1);

@@ -47,6 +47,16 @@ impl Counts {
     }
 }
 
+/// Returns how far a count is above the bound of rule 6, or a negative number if it is below.
+pub(crate) fn crowding(count: i32, share: f64) -> f64 {
+    f64::from(count - 1) - (share - EPSILON).ceil()
+}
+
+/// Returns whether a move between brokers with this [`crowding`] makes a topic more crowded.
+pub(crate) fn crowds(from: f64, to: f64) -> bool {
+    to >= from.max(0.0)
+}
+
 /// Returns the cost of raising a count by one: at most -1 below the band from `share` to `mean`, 0
 /// within it, and at least 1 above. It rises with the count, so an unavoidable excess is spread.
 pub(crate) fn step_cost(count: i32, share: f64, mean: f64) -> f64 {

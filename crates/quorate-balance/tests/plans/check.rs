@@ -50,6 +50,9 @@ impl<'a> Checker<'a> {
     }
 
     fn factor(&self, it: &Partition) -> usize {
+        if it.pinned {
+            return it.replicas.iter().filter(|id| self.remaining.contains_key(id)).count();
+        }
         *self.layout.replication_factors.get(&*it.topic).unwrap_or(&it.replicas.len())
     }
 
@@ -153,7 +156,7 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Returns the first violation of rules 1 to 4.
+    /// Returns the first violation of rules 1 to 4, or of rule 6.
     pub(crate) fn rules(&self, moves: &[Move]) -> Result<(), String> {
         for (it, after) in self.changes(moves).into_iter().filter(|(it, _)| !it.pinned) {
             let fail = |rule| Err(format!("{rule}: {it:?} becomes {after:?}"));
@@ -199,7 +202,48 @@ impl<'a> Checker<'a> {
                 *bytes.entry(id).or_default() -= u128::from(it.size);
             }
         }
-        receivers.into_iter().try_for_each(|id| within(id, bytes[&id], 85))
+        receivers.into_iter().try_for_each(|id| within(id, bytes[&id], 85))?;
+        if self.layout.repair_only {
+            return Ok(());
+        }
+        let fits = |id, size: u64| {
+            size == 0 || within(id, bytes.get(&id).unwrap_or(&0) + u128::from(size), 85).is_ok()
+        };
+        by_topic(&self.changes(moves)).try_for_each(|topic| self.bound(&topic, fits))
+    }
+
+    /// Rule 6: a broker above the bound has nothing that a broker below it could take.
+    fn bound(&self, topic: &[Change], fits: impl Fn(i32, u64) -> bool) -> Result<(), String> {
+        let [replicas, leaders, _] = self.tallies(topic);
+        let over = |tally: &Tally, id: i32| above_share(tally[self.remaining[&id].0]) - 1.0;
+        for &(it, after) in topic.iter().filter(|(it, _)| !it.pinned) {
+            let open =
+                || after.iter().copied().filter(|id| self.is_active(*id) && !it.lost.contains(id));
+            let takes = |(id, racks)| racks <= 0 && over(&replicas, id) < 0.0 && fits(id, it.size);
+            for id in open() {
+                if over(&replicas, id) > 0.0
+                    && self.receivers((it, after), id).into_iter().any(takes)
+                {
+                    return Err(format!("rule 6: broker {id} has too much of {}", it.topic));
+                }
+                if id == after[0]
+                    && over(&leaders, id) > 0.0
+                    && open().any(|id| over(&leaders, id) < 0.0)
+                {
+                    return Err(format!("rule 6: broker {id} leads too much of {}", it.topic));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the most that a broker exceeds its rounded-up share of a topic's replicas or
+    /// leaders, without the pinned partitions. Unlike rule 6, it has no exceptions.
+    pub(crate) fn crowding(&self, moves: &[Move]) -> f64 {
+        let mut changes = self.changes(moves);
+        changes.retain(|(it, _)| !it.pinned);
+        let tallies = by_topic(&changes).flat_map(|topic| self.tallies(&topic).into_iter().take(2));
+        tallies.flatten().map(above_share).fold(0.0, f64::max)
     }
 
     /// Returns a broker's share of one partition, by rack. The racks' total is piecewise linear in
@@ -292,6 +336,10 @@ impl<'a> Checker<'a> {
             copied / need.1.max(1.0),
         ]
     }
+}
+
+fn above_share((load, share): (f64, f64)) -> f64 {
+    load - (share - 1e-7).ceil()
 }
 
 fn intact(it: &Partition) -> impl Iterator<Item = &i32> {

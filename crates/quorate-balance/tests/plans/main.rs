@@ -3,6 +3,7 @@
 mod awkward;
 mod cases;
 mod check;
+mod crowded;
 mod generate;
 mod json;
 mod lost;
@@ -31,6 +32,7 @@ fn generated_layouts_meet_the_targets() {
         for ((name, limit), value) in TARGETS.into_iter().zip(score) {
             assert!(value <= limit, "seed {seed}: {name} is {value}");
         }
+        assert!(Checker::new(&layout).crowding(&plan.moves) <= 1.0, "seed {seed}");
         let spread = plan.apply(&layout).spread();
         for (ours, theirs) in [spread.replicas, spread.leaders, spread.bytes].iter().zip(score) {
             assert!((ours - theirs).abs() < 1e-6, "seed {seed}: {spread:?}, {score:?}");
