@@ -3,6 +3,8 @@
 //! Two brokers may have no partition in common. Leadership then passes along a path, on which
 //! every broker but the first and the last gains one leader and loses another.
 
+mod traffic;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::cluster::Cluster;
@@ -11,6 +13,8 @@ use crate::topics::{Counts, crowding, crowds, step_cost};
 
 /// A path ends at the best broker that so many partitions offer, or else at the first useful one.
 const ENOUGH_CHOICES: usize = 32;
+/// In a balanced layout, evening out every topic would change at most this part of the leaders.
+const MISPLACED_PERCENT: f64 = 2.0;
 
 /// The measure that a path improves.
 #[derive(Clone, Copy, PartialEq)]
@@ -66,6 +70,9 @@ pub(crate) fn choose(cluster: &Cluster) -> Vec<Option<usize>> {
     if !cluster.layout.repair_only {
         leaders.spread_crowded_topics();
         leaders.balance();
+        if cluster.layout.traffic {
+            traffic::even_out(&mut leaders);
+        }
     }
     leaders.chosen
 }
@@ -111,7 +118,7 @@ impl Leaders<'_> {
     fn is_balanced(&self) -> bool {
         let shares = vec![self.share; self.totals.len()];
         spread(&shares, true, |b| self.totals[b].into()) <= BALANCED_PERCENT
-            && 50.0 * self.misplaced() <= self.chosen.len() as f64
+            && 100.0 * self.misplaced() <= MISPLACED_PERCENT * self.chosen.len() as f64
     }
 
     fn penalty(&self, total: i32) -> f64 {

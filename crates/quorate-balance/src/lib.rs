@@ -16,6 +16,8 @@
 //!    empty plan.
 //! 6. After a rebalance, no broker exceeds its rounded-up share of a topic's replicas or leaders by
 //!    more than one, as far as rules 1 to 3 and pinned partitions allow. This outranks the totals.
+//! 7. With [`Layout::traffic`], if an active broker leads over 5 % more writes than their mean, a
+//!    rebalance reorders replicas and aims for 2 %. A balanced layout stays balanced.
 //!
 //! A *lost* replica breaks rule 1 like one on a dead broker, even if its broker is held. That
 //! broker gets no new replica of the partition in the same plan, though a second plan may use it.
@@ -36,6 +38,7 @@
 //!    second plan would pay the full price for every move from there, and therefore finds none.
 //!    Replicas that still break rule 6 then move at any price, and the search resumes if needed.
 //! 3. `leaders` evens out the preferred leaders along augmenting paths, which copies nothing.
+//!    For rule 7, it then exchanges busy and idle leaderships between pairs of brokers.
 //! 4. `order` sorts the moves so that space is freed before it is needed.
 //!
 //! Fitting partitions on almost full disks is bin packing, so the planner can miss a solution.

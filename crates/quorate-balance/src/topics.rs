@@ -37,13 +37,19 @@ impl Counts {
 
     /// Returns the larger of the totals above and below the brokers' bands.
     pub(crate) fn misplaced(&self, brokers: usize, share: impl Fn(usize) -> f64) -> f64 {
+        let [above, below] = self.outside(brokers, share);
+        above.max(below)
+    }
+
+    /// Returns the totals above and below the brokers' bands.
+    pub(crate) fn outside(&self, brokers: usize, share: impl Fn(usize) -> f64) -> [f64; 2] {
         let mean = f64::from(self.cells.iter().map(|cell| cell.1).sum::<i32>()) / brokers as f64;
         let (mut above, mut below) = (0.0, 0.0);
         for &(b, count) in &self.cells {
             let excess = Band::between(share(b), mean, true).excess(count.into());
             *(if excess > 0.0 { &mut above } else { &mut below }) += excess.abs();
         }
-        f64::max(above, below)
+        [above, below]
     }
 }
 

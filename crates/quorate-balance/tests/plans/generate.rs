@@ -66,16 +66,44 @@ pub(crate) fn partition(topic: Arc<str>, index: usize, replicas: Vec<i32>, size:
 
 /// Returns a layout of 6 to 40 brokers. The kinds take turns.
 pub(crate) fn scored(seed: u64) -> Layout {
-    use Kind::*;
     let mut random = Random(seed);
-    let kind = [Growth, UnevenRacks, ViolatedRacks, Skew, Replacement][(seed % 5) as usize];
     let brokers = 6 + random.below(35);
+    of_size(&mut random, seed, brokers)
+}
+
+/// Returns a layout of 6, 12 or 30 brokers with write rates.
+pub(crate) fn written(seed: u64) -> Layout {
+    let mut random = Random(seed);
+    let mut layout = of_size(&mut random, seed, [6, 12, 30][(seed % 3) as usize]);
+    add_writes(&mut random, &mut layout);
+    layout
+}
+
+/// Derives write rates from the log-normal sizes, and a retention of 6 hours to 30 days by topic.
+pub(crate) fn add_writes(random: &mut Random, layout: &mut Layout) {
+    for topic in layout.partitions.chunk_by_mut(|one, other| one.topic == other.topic) {
+        let hours = random.pick(&[6, 24, 72, 168, 168, 720]);
+        topic.iter_mut().for_each(|it| it.write_rate = it.size / (hours * 3600));
+    }
+}
+
+/// Changes every write rate by up to 2 %, as a second measurement would.
+pub(crate) fn jitter(random: &mut Random, mut layout: Layout) -> Layout {
+    for it in &mut layout.partitions {
+        it.write_rate = it.write_rate * (980 + random.below(41) as u64) / 1000;
+    }
+    layout
+}
+
+fn of_size(random: &mut Random, seed: u64, brokers: usize) -> Layout {
+    use Kind::*;
+    let kind = [Growth, UnevenRacks, ViolatedRacks, Skew, Replacement][(seed % 5) as usize];
     let racks = match kind {
         UnevenRacks | ViolatedRacks => random.pick(&[2, 3, 3, 4]),
         _ => random.pick(&[1, 2, 3, 3, 4]),
     };
     let partitions = brokers * (20 + random.below(60));
-    layout(&mut random, kind, brokers, racks, partitions)
+    layout(random, kind, brokers, racks, partitions)
 }
 
 /// Returns a layout with mixed factors, and sizes that vary between and within topics.

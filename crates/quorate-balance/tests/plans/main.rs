@@ -7,6 +7,7 @@ mod crowded;
 mod generate;
 mod json;
 mod lost;
+mod traffic;
 
 use quorate_balance::{BrokerState, Layout, Plan, plan};
 
