@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::shares::{BALANCED_PERCENT, Band, Shares, spread};
-use crate::topics::{Counts, step_cost};
+use crate::topics::{Counts, crowding, step_cost};
 use crate::{BrokerState, Layout, Move, Partition};
 
 /// The cost of the first replica outside a band. The relative distance is added for later ones.
@@ -129,7 +129,7 @@ impl Node {
     }
 }
 
-/// A partition with a replica that is not dead.
+/// A partition with a replica that is neither dead nor lost.
 pub(crate) struct Part {
     /// The index in the layout.
     index: usize,
@@ -140,6 +140,8 @@ pub(crate) struct Part {
     pub(crate) original: Vec<usize>,
     /// The planned brokers, sorted.
     pub(crate) replicas: Vec<usize>,
+    /// The brokers that lost their copy. They hold no bytes of it, and cannot get a new one.
+    pub(crate) lost: Vec<usize>,
     pub(crate) is_pinned: bool,
     /// Whether the partition broke rule 1 or 2.
     pub(crate) is_repaired: bool,
@@ -148,6 +150,10 @@ pub(crate) struct Part {
 impl Part {
     pub(crate) fn usage(&self) -> Usage {
         Usage { replicas: 1, bytes: self.size, singles: (self.factor == 1).into() }
+    }
+
+    pub(crate) fn size_on(&self, b: usize) -> i64 {
+        if self.lost.contains(&b) { 0 } else { self.size }
     }
 
     /// Returns whether a replica on this broker has to be copied.
@@ -159,8 +165,10 @@ impl Part {
         self.replicas.iter().copied().filter(|&b| self.is_copy(b))
     }
 
+    /// Returns the brokers that give up an intact replica.
     pub(crate) fn removed(&self) -> impl Iterator<Item = usize> {
-        self.original.iter().copied().filter(|b| self.replicas.binary_search(b).is_err())
+        let intact = self.original.iter().copied().filter(|b| !self.lost.contains(b));
+        intact.filter(|b| self.replicas.binary_search(b).is_err())
     }
 }
 
@@ -168,6 +176,8 @@ impl Part {
 pub(crate) struct Topic {
     pub(crate) parts: Range<usize>,
     pub(crate) counts: Counts,
+    /// Whether all partitions are pinned. The topic's spread is then no reason for a plan.
+    pub(crate) is_pinned: bool,
     /// Each replication factor, with its number of partitions.
     factors: Vec<(usize, f64)>,
     /// The mean replicas per broker.
@@ -208,6 +218,7 @@ impl<'a> Cluster<'a> {
                     size: it.size.cast_signed(),
                     replicas: Vec::with_capacity(original.len()),
                     original,
+                    lost: it.lost.iter().filter_map(find).collect(),
                     is_pinned: it.pinned,
                     is_repaired: false,
                 }
@@ -223,7 +234,7 @@ impl<'a> Cluster<'a> {
         for p in 0..cluster.parts.len() {
             for b in cluster.parts[p].original.clone() {
                 cluster.add(p, b);
-                cluster.nodes[b].initial += cluster.parts[p].size;
+                cluster.nodes[b].initial += cluster.parts[p].size_on(b);
             }
         }
         cluster
@@ -272,6 +283,7 @@ impl<'a> Cluster<'a> {
             self.topics.push(Topic {
                 parts: start..start + parts.len(),
                 counts: Counts::new(replicas, brokers),
+                is_pinned: parts.iter().all(|part| part.is_pinned),
                 mean: replicas as f64 / brokers as f64,
                 factors: factors.into_iter().collect(),
                 weight: weight * (1.0 + size / self.mean_size),
@@ -297,7 +309,7 @@ impl<'a> Cluster<'a> {
 
     fn count(&mut self, p: usize, b: usize, sign: i32) {
         let (part, node) = (&self.parts[p], &mut self.nodes[b]);
-        node.usage = node.usage.plus(sign.into(), part.usage());
+        node.usage = node.usage.plus(sign.into(), Usage { bytes: part.size_on(b), ..part.usage() });
         node.penalty = node.penalty_of(node.usage);
         node.received += if part.is_copy(b) { i64::from(sign) * part.size } else { 0 };
         self.topics[part.topic].counts.add(b, sign);
@@ -305,6 +317,12 @@ impl<'a> Cluster<'a> {
 
     fn topic_share(&self, topic: &Topic, b: usize) -> f64 {
         topic.factors.iter().map(|&(factor, count)| count * self.shares.fraction(factor, b)).sum()
+    }
+
+    /// Returns the [`crowding`] of a topic's replicas on a broker.
+    pub(crate) fn crowding(&self, topic: usize, b: usize) -> f64 {
+        let topic = &self.topics[topic];
+        crowding(topic.counts.get(b), self.topic_share(topic, b))
     }
 
     /// Returns how a topic's penalty changes if a broker gains (1) or loses (-1) a replica.
@@ -319,13 +337,19 @@ impl<'a> Cluster<'a> {
         self.nodes[b].cost(sign.into(), part.usage()) + self.topic_cost(part.topic, b, sign)
     }
 
+    /// Returns the brokers that may become a partition's preferred leader.
+    pub(crate) fn candidates(&self, p: usize) -> impl Iterator<Item = usize> {
+        let Part { replicas, lost, .. } = &self.parts[p];
+        replicas.iter().copied().filter(|b| self.nodes[*b].is_active && !lost.contains(b))
+    }
+
     /// Returns a partition's number of replicas in a rack.
     pub(crate) fn in_rack(&self, part: &Part, rack: usize) -> usize {
         part.replicas.iter().filter(|&&b| self.nodes[b].rack == rack).count()
     }
 
     /// Returns whether the replicas are even enough that nothing should be copied, with the
-    /// limits multiplied by `margin`.
+    /// limits multiplied by `margin`. Rule 6 is checked separately.
     pub(crate) fn is_balanced(&self, margin: f64) -> bool {
         let (nodes, shares) = (&self.nodes, &self.shares);
         let misplaced = |it: &Topic| it.counts.misplaced(nodes.len(), |b| self.topic_share(it, b));
@@ -337,7 +361,7 @@ impl<'a> Cluster<'a> {
         ];
         spreads.iter().all(|&percent| percent <= margin * BALANCED_PERCENT)
             && !nodes.iter().any(|node| node.is_active && node.is_full())
-            && 100.0 * self.topics.iter().map(misplaced).sum::<f64>()
+            && 100.0 * self.topics.iter().filter(|it| !it.is_pinned).map(misplaced).sum::<f64>()
                 <= margin * shares.replicas.iter().sum::<f64>()
     }
 

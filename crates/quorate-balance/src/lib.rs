@@ -14,10 +14,20 @@
 //! 4. A repair changes only the partitions that break rule 1 or 2, with the fewest copies.
 //! 5. The same layout gives the same plan. A balanced layout, or the result of a plan, gives an
 //!    empty plan.
+//! 6. After a rebalance, no broker exceeds its rounded-up share of a topic's replicas or leaders by
+//!    more than one, as far as rules 1 to 3 and pinned partitions allow. This outranks the totals.
+//! 7. With [`Layout::traffic`], if an active broker leads over 5 % more writes than their mean, a
+//!    rebalance reorders replicas and aims for 2 %. A balanced layout stays balanced.
+//!
+//! A *lost* replica breaks rule 1 like one on a dead broker, even if its broker is held. That
+//! broker gets no new replica of the partition in the same plan, though a second plan may use it.
+//! If rules 1 and 2 leave no other broker, the lost replica stays, and never becomes the preferred
+//! leader. A lower replication factor drops lost replicas first, even against rule 2.
 //!
 //! A broker's *share* is its load if each partition were divided as equally as rule 2 allows. A
-//! layout is *balanced* if its [`Spread`] is within 5 %, and evening out every topic would move at
-//! most 1 % of the replicas and 2 % of the leaders.
+//! layout is *balanced* if it follows rule 6, its [`Spread`] of replicas, leaders and bytes is
+//! within 5 %, and evening out every topic that is not wholly pinned would move at most 1 % of the
+//! replicas and 2 % of the leaders.
 //!
 //! # Algorithm
 //!
@@ -26,7 +36,9 @@
 //!    topics that are far from their shares, and a price for each copy. The price falls in steps,
 //!    so the most useful moves come first. It ends with a balanced layout or a local minimum. A
 //!    second plan would pay the full price for every move from there, and therefore finds none.
+//!    Replicas that still break rule 6 then move at any price, and the search resumes if needed.
 //! 3. `leaders` evens out the preferred leaders along augmenting paths, which copies nothing.
+//!    For rule 7, it then exchanges busy and idle leaderships between pairs of brokers.
 //! 4. `order` sorts the moves so that space is freed before it is needed.
 //!
 //! Fitting partitions on almost full disks is bin packing, so the planner can miss a solution.
@@ -61,7 +73,7 @@ pub fn plan(layout: &Layout) -> Result<Plan, Error> {
     let (mut plan, mut is_complete) = attempts(layout)?;
     for _ in 0..MAX_EXTENSIONS {
         if !is_complete
-            && let Ok((next, is_last)) = attempts(&plan.apply(layout))
+            && let Ok((next, is_last)) = attempts(&continued(layout, &plan))
             && !next.moves.is_empty()
             && let Some(moves) = order::join(layout, &plan.moves, next.moves)
         {
@@ -71,6 +83,14 @@ pub fn plan(layout: &Layout) -> Result<Plan, Error> {
         }
     }
     Ok(plan)
+}
+
+/// Returns the layout from which a plan is extended. Unlike [`Plan::apply`], it keeps the brokers
+/// that lost a replica, so that the extension does not return the partition to them.
+fn continued(layout: &Layout, plan: &Plan) -> Layout {
+    let mut after = layout.clone();
+    plan.moves.iter().for_each(|it| after.partitions[it.index].replicas.clone_from(&it.replicas));
+    after
 }
 
 /// Tries other packings while space is lacking. Also returns whether the plan was free to use all

@@ -37,14 +37,30 @@ impl Counts {
 
     /// Returns the larger of the totals above and below the brokers' bands.
     pub(crate) fn misplaced(&self, brokers: usize, share: impl Fn(usize) -> f64) -> f64 {
+        let [above, below] = self.outside(brokers, share);
+        above.max(below)
+    }
+
+    /// Returns the totals above and below the brokers' bands.
+    pub(crate) fn outside(&self, brokers: usize, share: impl Fn(usize) -> f64) -> [f64; 2] {
         let mean = f64::from(self.cells.iter().map(|cell| cell.1).sum::<i32>()) / brokers as f64;
         let (mut above, mut below) = (0.0, 0.0);
         for &(b, count) in &self.cells {
             let excess = Band::between(share(b), mean, true).excess(count.into());
             *(if excess > 0.0 { &mut above } else { &mut below }) += excess.abs();
         }
-        f64::max(above, below)
+        [above, below]
     }
+}
+
+/// Returns how far a count is above the bound of rule 6, or a negative number if it is below.
+pub(crate) fn crowding(count: i32, share: f64) -> f64 {
+    f64::from(count - 1) - (share - EPSILON).ceil()
+}
+
+/// Returns whether a move between brokers with this [`crowding`] makes a topic more crowded.
+pub(crate) fn crowds(from: f64, to: f64) -> bool {
+    to >= from.max(0.0)
 }
 
 /// Returns the cost of raising a count by one: at most -1 below the band from `share` to `mean`, 0

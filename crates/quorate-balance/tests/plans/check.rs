@@ -50,11 +50,16 @@ impl<'a> Checker<'a> {
     }
 
     fn factor(&self, it: &Partition) -> usize {
+        if it.pinned {
+            return it.replicas.iter().filter(|id| self.remaining.contains_key(id)).count();
+        }
         *self.layout.replication_factors.get(&*it.topic).unwrap_or(&it.replicas.len())
     }
 
     pub(crate) fn is_unavailable(&self, it: &Partition) -> bool {
-        it.replicas.iter().all(|id| self.brokers[id].state == BrokerState::Dead)
+        it.replicas
+            .iter()
+            .all(|id| self.brokers[id].state == BrokerState::Dead || it.lost.contains(id))
     }
 
     fn per_rack(&self, replicas: &[i32]) -> Vec<usize> {
@@ -65,7 +70,8 @@ impl<'a> Checker<'a> {
 
     /// Rule 1, and that held brokers neither gain nor lose.
     fn has_brokers(&self, it: &Partition, replicas: &[i32]) -> bool {
-        let is_held = |id: &&i32| self.brokers[id].state == BrokerState::Held;
+        let is_held =
+            |id: &&i32| self.brokers[id].state == BrokerState::Held && !it.lost.contains(id);
         let mut held = replicas.iter().chain(&it.replicas).filter(is_held);
         replicas.len() == self.factor(it)
             && replicas.iter().all(|id| self.remaining.contains_key(id))
@@ -114,12 +120,50 @@ impl<'a> Checker<'a> {
         all
     }
 
-    /// Returns the first violation of rules 1 to 4.
+    /// Returns the active brokers that could take over a replica, each with the number of other
+    /// replicas in its rack, less those in the current rack.
+    fn receivers(&self, (it, after): Change, from: i32) -> Vec<(i32, i32)> {
+        let others = |id: i32| -> i32 {
+            let is_near = |other| self.brokers[other].rack == self.brokers[&id].rack;
+            after.iter().map(|other| i32::from(*other != from && is_near(other))).sum()
+        };
+        let unused = self.brokers.keys().filter(|id| !after.contains(id) && !it.lost.contains(id));
+        unused
+            .filter(|&&id| self.is_active(id))
+            .map(|&id| (id, others(id) - others(from)))
+            .collect()
+    }
+
+    fn is_active(&self, id: i32) -> bool {
+        self.brokers[&id].state == BrokerState::Active
+    }
+
+    /// Checks a partition that has lost replicas.
+    fn lost_rules(&self, it: &Partition, after: &[i32]) -> Result<(), &'static str> {
+        let live = intact(it).filter(|id| self.brokers[id].state != BrokerState::Dead).count();
+        let (lost, kept): (Vec<i32>, Vec<i32>) = after.iter().partition(|id| it.lost.contains(id));
+        let can_move = |id, most| self.receivers((it, after), id).iter().any(|it| it.1 <= most);
+        if kept.len() < live.min(after.len()) {
+            Err("fewer intact replicas")
+        } else if after != it.replicas && lost.contains(&after[0]) {
+            Err("a lost replica leads")
+        } else if lost.iter().any(|&id| can_move(id, 0)) {
+            Err("a lost replica stays")
+        } else if kept.iter().any(|&id| self.is_active(id) && can_move(id, -1)) {
+            Err("rule 2")
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns the first violation of rules 1 to 4, or of rule 6.
     pub(crate) fn rules(&self, moves: &[Move]) -> Result<(), String> {
         for (it, after) in self.changes(moves).into_iter().filter(|(it, _)| !it.pinned) {
             let fail = |rule| Err(format!("{rule}: {it:?} becomes {after:?}"));
             if !self.has_brokers(it, after) {
                 return fail("rule 1");
+            } else if !it.lost.is_empty() {
+                self.lost_rules(it, after).or_else(fail)?;
             } else if !self.has_racks(after) && self.fewest_copies(it).is_some() {
                 return fail("rule 2");
             } else if self.layout.repair_only && after != it.replicas {
@@ -131,7 +175,7 @@ impl<'a> Checker<'a> {
         }
         let mut bytes: BTreeMap<i32, u128> = BTreeMap::new();
         for it in &self.layout.partitions {
-            it.replicas.iter().for_each(|&id| *bytes.entry(id).or_default() += u128::from(it.size));
+            intact(it).for_each(|&id| *bytes.entry(id).or_default() += u128::from(it.size));
         }
         let within = |id: i32, bytes: u128, percent: u128| match self.brokers[&id].capacity {
             Some(capacity) if bytes * 100 > u128::from(capacity) * percent => {
@@ -154,11 +198,52 @@ impl<'a> Checker<'a> {
                 receivers.insert(id);
                 within(id, bytes[&id], 90)?;
             }
-            for &id in it.replicas.iter().filter(|id| !replicas.contains(id)) {
+            for &id in intact(it).filter(|id| !replicas.contains(id)) {
                 *bytes.entry(id).or_default() -= u128::from(it.size);
             }
         }
-        receivers.into_iter().try_for_each(|id| within(id, bytes[&id], 85))
+        receivers.into_iter().try_for_each(|id| within(id, bytes[&id], 85))?;
+        if self.layout.repair_only {
+            return Ok(());
+        }
+        let fits = |id, size: u64| {
+            size == 0 || within(id, bytes.get(&id).unwrap_or(&0) + u128::from(size), 85).is_ok()
+        };
+        by_topic(&self.changes(moves)).try_for_each(|topic| self.bound(&topic, fits))
+    }
+
+    /// Rule 6: a broker above the bound has nothing that a broker below it could take.
+    fn bound(&self, topic: &[Change], fits: impl Fn(i32, u64) -> bool) -> Result<(), String> {
+        let [replicas, leaders, _] = self.tallies(topic);
+        let over = |tally: &Tally, id: i32| above_share(tally[self.remaining[&id].0]) - 1.0;
+        for &(it, after) in topic.iter().filter(|(it, _)| !it.pinned) {
+            let open =
+                || after.iter().copied().filter(|id| self.is_active(*id) && !it.lost.contains(id));
+            let takes = |(id, racks)| racks <= 0 && over(&replicas, id) < 0.0 && fits(id, it.size);
+            for id in open() {
+                if over(&replicas, id) > 0.0
+                    && self.receivers((it, after), id).into_iter().any(takes)
+                {
+                    return Err(format!("rule 6: broker {id} has too much of {}", it.topic));
+                }
+                if id == after[0]
+                    && over(&leaders, id) > 0.0
+                    && open().any(|id| over(&leaders, id) < 0.0)
+                {
+                    return Err(format!("rule 6: broker {id} leads too much of {}", it.topic));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the most that a broker exceeds its rounded-up share of a topic's replicas or
+    /// leaders, without the pinned partitions. Unlike rule 6, it has no exceptions.
+    pub(crate) fn crowding(&self, moves: &[Move]) -> f64 {
+        let mut changes = self.changes(moves);
+        changes.retain(|(it, _)| !it.pinned);
+        let tallies = by_topic(&changes).flat_map(|topic| self.tallies(&topic).into_iter().take(2));
+        tallies.flatten().map(above_share).fold(0.0, f64::max)
     }
 
     /// Returns a broker's share of one partition, by rack. The racks' total is piecewise linear in
@@ -251,6 +336,14 @@ impl<'a> Checker<'a> {
             copied / need.1.max(1.0),
         ]
     }
+}
+
+fn above_share((load, share): (f64, f64)) -> f64 {
+    load - (share - 1e-7).ceil()
+}
+
+fn intact(it: &Partition) -> impl Iterator<Item = &i32> {
+    it.replicas.iter().filter(|id| !it.lost.contains(id))
 }
 
 fn copies((it, after): &Change) -> usize {
