@@ -3,6 +3,8 @@
 //! A second plan is empty only if it tries nothing that the last pass of the first plan did not
 //! try. The candidates must therefore not depend on the price or on the number of the pass.
 
+use std::collections::BTreeSet;
+
 use crate::Error;
 use crate::cluster::{Cluster, Node, Part};
 use crate::shares::EPSILON;
@@ -126,26 +128,51 @@ impl Search<'_, '_> {
         // Redirecting a planned copy is free, and small replicas are the next cheapest.
         crowded.sort_unstable();
         let mut has_changed = false;
-        for (_, size, p, a) in crowded {
-            let (cluster, part) = (&*self.cluster, &self.cluster.parts[p]);
-            let excess = cluster.crowding(part.topic, a);
-            if excess <= 0.0 {
-                continue;
-            }
-            let best = self
-                .active
-                .iter()
-                .filter(|&&b| size == 0 || size <= cluster.nodes[b].free(0))
-                .filter_map(|&b| Some((self.move_price(part, a, b)?, b)))
-                .filter(|&(_, b)| cluster.crowding(part.topic, b) + 1.0 < excess)
-                .map(|(price, b)| (price + cluster.cost(part, b, 1), b))
-                .min_by(|x, y| x.0.total_cmp(&y.0));
-            if let Some((_, b)) = best {
-                self.apply(p, a, b);
-                has_changed = true;
+        for &(.., p, a) in &crowded {
+            let excess = self.cluster.crowding(self.cluster.parts[p].topic, a);
+            has_changed |= excess > 0.0 && self.move_away(p, a, excess - 1.0);
+        }
+        if has_changed {
+            return true;
+        }
+        // Racks may allow only receivers at the bound, which must first pass on another replica.
+        let mut tried = BTreeSet::new();
+        for (.., p, a) in crowded {
+            let topic = self.cluster.parts[p].topic;
+            for (_, b) in self.receivers(p, a, 1.0).collect::<Vec<_>>() {
+                if self.cluster.crowding(topic, a) > 0.0
+                    && tried.insert((topic, b))
+                    && self.cluster.topics[topic]
+                        .parts
+                        .clone()
+                        .any(|q| q != p && self.move_away(q, b, 0.0))
+                {
+                    has_changed |= self.move_away(p, a, 0.0);
+                }
             }
         }
         has_changed
+    }
+
+    /// Moves a replica to the cheapest of its receivers, and returns whether there was one.
+    fn move_away(&mut self, p: usize, a: usize, limit: f64) -> bool {
+        let best = self.receivers(p, a, limit).min_by(|x, y| x.0.total_cmp(&y.0));
+        best.inspect(|&(_, b)| self.apply(p, a, b)).is_some()
+    }
+
+    /// Returns the brokers with a crowding below `limit` that can take `p` from `a`, with the cost.
+    fn receivers(&self, p: usize, a: usize, limit: f64) -> impl Iterator<Item = (f64, usize)> {
+        let (cluster, part) = (&*self.cluster, &self.cluster.parts[p]);
+        let can_leave =
+            part.replicas.contains(&a) && self.is_movable(part) && self.is_source(part, a);
+        let brokers = if can_leave { &self.active[..] } else { &[] };
+        brokers
+            .iter()
+            .filter(|&&b| part.size == 0 || part.size <= cluster.nodes[b].free(0))
+            .filter(move |&&b| cluster.crowding(part.topic, b) < limit)
+            .filter_map(move |&b| {
+                Some((self.move_price(part, a, b)? + cluster.cost(part, b, 1), b))
+            })
     }
 
     /// Returns whether rule 6 forbids a move, unless that relieves a full disk.

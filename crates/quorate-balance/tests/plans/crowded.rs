@@ -49,6 +49,13 @@ fn crowded_leaders_on_even_replicas_are_spread() {
 }
 
 #[test]
+fn a_broker_at_the_bound_makes_way() {
+    // Two crowded brokers have only replicas that must stay in their rack, which is at the bound.
+    let layout = generate::written(92);
+    assert!(Checker::new(&layout).crowding(&checked(&layout).moves) <= 1.0);
+}
+
+#[test]
 fn pinned_crowded_topics_move_no_others() {
     let mut layout = even();
     // This unevenness is within the tolerance, but any search would remove it.
