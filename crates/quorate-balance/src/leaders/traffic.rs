@@ -13,6 +13,9 @@ use crate::shares::{BALANCED_PERCENT, Band};
 const TARGET: f64 = 1.02;
 /// A result must lower an excessive load by this fraction, which is more than noise can offer.
 const MIN_RELIEF: f64 = 0.025;
+/// The first round must gain this fraction of the busiest broker's excess. Where a large excess has to
+/// stay, noise would otherwise keep offering small improvements.
+const MIN_PROGRESS: f64 = 0.2;
 /// An exchange moves at least this fraction of the mean partition's writes.
 const MIN_TRANSFER: f64 = 0.1;
 /// Misplacing a leader within its topic costs as much as reordering so many partitions.
@@ -54,7 +57,7 @@ pub(super) fn even_out(leaders: &mut Leaders) {
         loads.sort_by(|x, y| y.total_cmp(x));
         loads
     };
-    for _ in 0..MAX_ROUNDS {
+    for round in 0..MAX_ROUNDS {
         let mut excessive = ranked(leaders);
         let mean = excessive.iter().sum::<f64>() / active.len() as f64;
         excessive.retain(|&load| load > mean * (1.0 + BALANCED_PERCENT / 100.0));
@@ -66,7 +69,8 @@ pub(super) fn even_out(leaders: &mut Leaders) {
         next.spread_crowded_topics();
         next.balance();
         let after = ranked(&next);
-        let is_relieved = |(old, new): (&f64, &f64)| old - new >= MIN_RELIEF * old;
+        let progress = if round == 0 { MIN_PROGRESS * (excessive[0] - mean) } else { 0.0 };
+        let is_relieved = |(old, new): (&f64, &f64)| old - new >= progress.max(MIN_RELIEF * old);
         if after[0] > excessive[0] || !excessive.iter().zip(&after).any(is_relieved) {
             return;
         }
