@@ -5,29 +5,20 @@ use std::time::Duration;
 
 use quorate_core::message::ErrorCode;
 use quorate_wire::message::{
-    DescribeClusterRequest, DescribeLogDirsRequest, DescribeLogDirsResponse,
+    AlterReplicaLogDir, AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse,
+    DescribableLogDirTopic, DescribeClusterRequest, DescribeLogDirsRequest,
+    DescribeLogDirsResponse,
 };
 
 use crate::connection::send_with;
+use crate::log_ends::Name;
 use crate::{Connection, Connector, Endpoint, Error, ErrorKind, Result};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-const API: (i16, &str) = (35, "DescribeLogDirs");
-const VERSION: i16 = 4;
-/// Directories with equal volume sizes, whose free space differs by less, count as one volume.
-const SAME_VOLUME: u64 = 64 << 20;
-
-/// The log directories of one broker.
-#[derive(Debug, Default)]
-#[non_exhaustive]
-pub struct Disks {
-    /// The bytes of each replica, by topic and partition.
-    pub sizes: BTreeMap<String, BTreeMap<i32, u64>>,
-    /// The free space of all volumes, if the broker knows it.
-    pub free: Option<u64>,
-    /// The number of directories.
-    pub directories: usize,
-}
+const DESCRIBE: (i16, &str) = (35, "DescribeLogDirs");
+const ALTER: (i16, &str) = (34, "AlterReplicaLogDirs");
+/// A broker blocks its changes of leadership during such a request, and logs each replica.
+const MAX_CHOICES: usize = 200;
 
 /// Returns the unfenced brokers, at their addresses for the listener of `bootstrap`.
 pub async fn brokers(
@@ -50,32 +41,65 @@ pub async fn brokers(
     Err(failure)
 }
 
-/// Asks one broker for its disks. It needs DESCRIBE on the cluster.
-pub async fn disks(connector: &Connector, endpoint: &Endpoint) -> Result<Disks> {
+/// Connects to a broker, and checks that it belongs to this cluster.
+pub async fn connect(
+    connector: &Connector,
+    endpoint: &Endpoint,
+    cluster_id: &str,
+    timeout: Duration,
+) -> Result<Connection> {
+    let mut connection = Connection::open_with(connector, endpoint, timeout).await?;
+    let response = connection.send(&DescribeClusterRequest::default()).await?;
+    check(endpoint, response.error_code)?;
+    match response.cluster_id == cluster_id {
+        true => Ok(connection),
+        false => Err(ErrorKind::Rejected.error(format!("{endpoint} belongs to another cluster"))),
+    }
+}
+
+/// Asks a broker for its disks. It needs DESCRIBE on the cluster.
+pub async fn describe(connection: &mut Connection) -> Result<DescribeLogDirsResponse> {
     let mut request = DescribeLogDirsRequest::default();
     request.topics = None;
-    let mut connection = Connection::open_with(connector, endpoint, TIMEOUT).await?;
+    let version = connection.versions().of(DESCRIBE.0).map_or(4, |(_, newest)| newest.clamp(4, 5));
     let response: DescribeLogDirsResponse =
-        connection.send_to_broker(API, VERSION, &request).await?;
-    check(endpoint, response.error_code)?;
+        connection.send_to_broker(DESCRIBE, version, &request).await?;
+    check(connection.0.endpoint(), response.error_code).map(|()| response)
+}
 
-    let (mut disks, mut volumes) = (Disks::default(), Vec::new());
-    for directory in response.results.into_iter().filter(|it| it.error_code == 0) {
-        disks.directories += 1;
-        volumes.extend(
-            u64::try_from(directory.usable_bytes).map(|free| (directory.total_bytes, free)),
-        );
-        for topic in directory.topics {
-            let current = topic.partitions.iter().filter(|it| !it.is_future_key);
-            let sizes =
-                current.map(|it| (it.partition_index, it.partition_size.try_into().unwrap_or(0)));
-            disks.sizes.entry(topic.name).or_default().extend(sizes);
+/// Moves replicas to these paths, and returns the first refusal. For a replica that does not exist
+/// yet, the broker keeps the choice until it restarts. It needs ALTER on the cluster.
+pub async fn assign(
+    connection: &mut Connection,
+    choices: &[(Name, String)],
+) -> Result<Option<ErrorCode>> {
+    for chunk in choices.chunks(MAX_CHOICES) {
+        let mut paths = BTreeMap::<_, BTreeMap<_, DescribableLogDirTopic>>::new();
+        for ((name, index), path) in chunk {
+            let topic = paths.entry(path).or_default().entry(name).or_default();
+            topic.topic.clone_from(name);
+            topic.partitions.push(*index);
+        }
+        let mut request = AlterReplicaLogDirsRequest::default();
+        for (path, topics) in paths {
+            let mut directory = AlterReplicaLogDir::default();
+            (directory.path, directory.topics) = (path.clone(), topics.into_values().collect());
+            request.dirs.push(directory);
+        }
+        let response: AlterReplicaLogDirsResponse =
+            connection.send_to_broker(ALTER, 2, &request).await?;
+        let mut codes = response
+            .results
+            .iter()
+            .flat_map(|it| &it.partitions)
+            .map(|it| ErrorCode(it.error_code));
+        if let Some(code) =
+            codes.find(|it| ![ErrorCode::NONE, ErrorCode::REPLICA_NOT_AVAILABLE].contains(it))
+        {
+            return Ok(Some(code));
         }
     }
-    volumes.sort_unstable();
-    volumes.dedup_by(|a, b| a.0 == b.0 && a.1.abs_diff(b.1) < SAME_VOLUME);
-    disks.free = volumes.into_iter().map(|(_, free)| free).reduce(u64::saturating_add);
-    Ok(disks)
+    Ok(None)
 }
 
 fn check(endpoint: &Endpoint, code: i16) -> Result<()> {

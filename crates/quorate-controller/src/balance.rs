@@ -4,30 +4,42 @@
 //! all progress from the partitions, so a new leader needs nothing else. See
 //! `docs/adr/0023-plans-are-configs.md`.
 
+mod disks;
 mod executor;
 mod heal;
 mod layout;
 mod moves;
 mod progress;
+mod readings;
 pub(crate) mod requests;
+mod sizes;
+mod space;
 mod stored;
 
 use std::collections::BTreeSet;
 
 pub use quorate_balance as planner;
 use quorate_core::Instant;
+use quorate_core::alarms::AlarmKind;
 use quorate_metadata::{BROKER_RESOURCE, Metadata, PartitionId};
-use quorate_wire::message::DescribedPlan;
+use quorate_wire::message::{DescribedAlarm, DescribedPlan};
 use quorate_wire::metadata::MetadataRecord;
 use tracing::error;
 
+pub use self::disks::{Disks, Fill, Name};
 use self::executor::Executor;
 use self::heal::Healer;
+pub use self::heal::Memory;
 pub use self::layout::layout;
 pub use self::moves::{Move, Stage};
+pub use self::progress::{can_finish, concurrency};
+use self::readings::Readings;
+pub use self::readings::{DiskReader, Inquiry};
+pub use self::sizes::{Placement, Placements, Sizes, arrivals};
 pub use self::stored::{RATE, State, StoredPlan, THROTTLED, config_record, is_plan_key};
 use crate::audit::audit;
 use crate::brokers::Brokers;
+use crate::census::Census;
 use crate::configs::flags;
 use crate::error::ApiError;
 use crate::turn::Turn;
@@ -44,6 +56,7 @@ pub type Worker = Box<dyn FnMut(Box<dyn FnOnce() + Send>) + Send>;
 pub(crate) struct Balancer {
     executor: Option<Executor>,
     healer: Healer,
+    readings: Readings,
     draining: BTreeSet<i32>,
 }
 
@@ -56,6 +69,7 @@ impl Balancer {
         Balancer {
             executor: StoredPlan::read(latest).map(|plan| Executor::new(turn, plan, elects_from)),
             healer: Healer::new(turn),
+            readings: Readings::default(),
             draining: configured.filter(|id| flags::DRAINING.is_set(latest, *id)).collect(),
         }
     }
@@ -102,10 +116,45 @@ impl Balancer {
         Ok(())
     }
 
-    pub(crate) fn describe(&self) -> DescribedPlan {
-        let mut idle = DescribedPlan::default();
-        idle.problem.clone_from(&self.healer.problem);
-        self.executor.as_ref().map_or(idle, |it| it.status.clone())
+    pub(crate) fn describe(&self, latest: &Metadata, census: &Census) -> DescribedPlan {
+        let mut plan = self.executor.as_ref().map(|it| it.status.clone()).unwrap_or_default();
+        let Memory { displaced, resume, .. } = Memory::read(latest);
+        let resumed =
+            resume.map(|it| it.brokers).filter(|_| self.healer.due.is_some()).unwrap_or_default();
+        let mut problems = Vec::from_iter(self.healer.problems());
+        if self.executor.is_some() {
+            plan.notes = problems;
+        } else {
+            problems.extend(self.draining.iter().find_map(|id| {
+                let replicas = census.broker(*id).map(|it| it.replicas).filter(|it| *it > 0)?;
+                let reason = match resumed.contains(id) {
+                    true => format!("its drain cannot resume: {}", self.healer.drain_failure.as_ref()?),
+                    false => "no plan empties it".to_owned(),
+                };
+                Some(format!("broker {id} is draining (replicas: {replicas}), but {reason}; run `quorate broker drain {id}` or `quorate broker undrain {id}`"))
+            }));
+            plan.problem = problems.join("; also, ");
+        }
+        for (kind, id) in displaced.iter().filter_map(|it| it.split_once(':')) {
+            let is_resumed = kind == "heal"
+                || (kind == "drain" && (plan.kind == kind && plan.id != id || !resumed.is_empty()));
+            let step = if is_resumed {
+                "the controller plans it again"
+            } else {
+                "repeat its command if you still need it"
+            };
+            plan.notes.push(format!("healing has cancelled plan {id} ({kind}); {step}"));
+        }
+        plan.notes.extend(self.readings.unchecked());
+        plan.max_version = 2;
+        plan
+    }
+
+    pub(crate) fn alarm(&self) -> Option<DescribedAlarm> {
+        let mut alarm = DescribedAlarm::default();
+        alarm.message = self.executor.as_ref()?.alarm()?.to_owned();
+        (alarm.code, alarm.node_id) = (AlarmKind::HarmfulMove.code().to_owned(), -1);
+        Some(alarm)
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
@@ -119,16 +168,31 @@ impl Balancer {
     }
 
     fn step(&mut self, turn: &mut Turn<'_, '_>, brokers: &mut Brokers) -> Result<(), ApiError> {
+        if self.deadline().is_none_or(|due| turn.now() < due) {
+            return Ok(());
+        }
+        let executor = self.executor.as_ref().filter(|it| it.needs_sizes(turn));
+        if executor.is_some() || self.healer.needs_sizes {
+            self.readings
+                .poll(turn, |id| executor.map(|it| it.claims.choices(id)).unwrap_or_default());
+        }
         if let Some(executor) = self.executor.as_mut().filter(|it| it.due <= turn.now())
-            && executor.step(turn, brokers)?
+            && executor.step(turn, brokers, &self.readings)?
         {
             self.executor = None;
         }
-        if self.healer.due.is_some_and(|due| due <= turn.now())
-            && let Some(records) = self.healer.check(turn, brokers, self.executor.as_ref())
+        if self.healer.due.is_some_and(|due| due <= turn.now()) {
+            let records = self.healer.check(turn, brokers, &self.readings, self.executor.as_ref());
+            if !records.is_empty() {
+                turn.append_atomic(Vec::from_iter(
+                    records.into_iter().map(MetadataRecord::Config),
+                ))?;
+                self.on_configs_changed(turn);
+            }
+        }
+        if !self.healer.needs_sizes && self.executor.as_ref().is_none_or(|it| !it.needs_sizes(turn))
         {
-            turn.append_atomic(Vec::from_iter(records.into_iter().map(MetadataRecord::Config)))?;
-            self.on_configs_changed(turn);
+            self.readings.rest();
         }
         Ok(())
     }

@@ -166,6 +166,12 @@ impl Controller {
         self.requests.worker = Some(worker);
     }
 
+    /// Lets plans and healing read the brokers' disks. By default, they count as unreadable.
+    #[doc(hidden)]
+    pub fn set_disk_reader(&mut self, reader: crate::balance::DiskReader) {
+        self.requests.disk_reader = Some(reader);
+    }
+
     /// Sets a function that returns the listeners' new rejections. It must not block.
     #[doc(hidden)]
     pub fn set_rejection_source(

@@ -96,6 +96,7 @@ fn broker(active: &Active, turn: &Turn<'_, '_>, broker: &Broker) -> DescribedBro
     described.is_probed = view.is_probed;
     described.leaderships = count(view.led_partitions);
     described.critical = turn.requests.census.broker(view.id).map(|it| it.critical.clone());
+    described.replicas = turn.requests.census.broker(view.id).map_or(-1, |it| count(it.replicas));
     described.is_draining = view.is_draining;
     // This visits each of the broker's partitions.
     if view.is_demoted && view.led_partitions > 0 {

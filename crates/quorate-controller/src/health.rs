@@ -169,7 +169,8 @@ impl Health {
             }
         }
         let Some(Active { brokers, balancer, .. }) = active else { return health };
-        health.moves = Some(balancer.describe());
+        health.moves = Some(balancer.describe(latest, census));
+        health.alarms.extend(balancer.alarm());
         self.collect(now);
         for (id, entry) in &self.rejections {
             let age = now.since(entry.last);

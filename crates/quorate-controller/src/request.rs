@@ -47,6 +47,7 @@ pub(crate) struct Requests {
     pub(crate) loggers: Option<Box<dyn Loggers>>,
     pub(crate) monitor: Option<crate::monitor::Monitor>,
     pub(crate) worker: Option<crate::balance::Worker>,
+    pub(crate) disk_reader: Option<crate::balance::DiskReader>,
     /// Requests that a handler of the active controller has not responded to yet.
     pub(crate) open: BTreeMap<ReplyId, Reply>,
     /// Requests that wait for the Raft layer.

@@ -190,6 +190,8 @@ kinds! {
     ReplacedLeader = "replaced-leader",
     /// The quorum keeps changing its leader.
     FrequentElections = "frequent-elections",
+    /// A partition move fills a disk, blocks writes or cannot end, and cannot be reverted.
+    HarmfulMove = "harmful-move",
 }
 
 /// Recent incidents, each with its expiry time and message.

@@ -1,5 +1,10 @@
 //! Decides which partitions a command may move, and what the operator must know first.
 
+pub mod directories;
+pub mod risks;
+
+use std::collections::BTreeMap;
+
 use quorate_admin::join_ids;
 use quorate_metadata::{BROKER_RESOURCE, Metadata, TOPIC_RESOURCE};
 use quorate_server::balance::planner::{BrokerState, Layout};
@@ -65,6 +70,7 @@ impl<'a> Task<'a> {
         }
 
         let (mut busy, mut narrow, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
+        let mut blocked = BTreeMap::new();
         for it in &mut layout.partitions {
             let old = it.replicas.len();
             let new = layout.replication_factors.get(&*it.topic).copied().unwrap_or(old);
@@ -99,12 +105,18 @@ impl<'a> Task<'a> {
                 } else {
                     "would fail during the move"
                 };
-                return Err(Invalid
-                    .error(format!("{}: the replication factor {factor} is below min.insync.replicas={minimum}, so acks=all writes {effect}", name()))
-                    .next(format!("first run `kafka-configs.sh --alter --topic {} --add-config min.insync.replicas={factor}`", it.topic)));
+                blocked
+                    .entry(it.topic.clone())
+                    .or_insert_with(|| (name(), factor, minimum, effect));
             }
             it.pinned = factor < minimum;
             narrow.extend(it.pinned.then(name));
+        }
+        if let Some((topic, (name, factor, minimum, effect))) = blocked.first_key_value() {
+            let topics = Vec::from_iter(blocked.keys().cloned()).join(", ");
+            return Err(Invalid
+                    .error(format!("{name}: the replication factor {factor} is below min.insync.replicas={minimum}, so acks=all writes {effect}; affected topics: {topics}"))
+                    .next(format!("first run `kafka-configs.sh --alter --topic {topic} --add-config min.insync.replicas={factor}`, and likewise for any others. If a reconciler such as Strimzi's topic operator manages the topics, change its resources instead")));
         }
 
         let held = layout.brokers.iter().filter(|it| it.state == BrokerState::Held);
@@ -115,7 +127,7 @@ impl<'a> Task<'a> {
             };
             metadata.config_resources(kind).filter(is_set).map(str::to_owned).collect()
         };
-        let lists: [(Vec<String>, &str); 6] = [
+        let lists: [(Vec<String>, &str); 7] = [
             (busy, "partitions that are offline or being reassigned stay where they are"),
             (
                 narrow,
@@ -134,16 +146,24 @@ impl<'a> Task<'a> {
                 "the rate will also apply to topics that already list throttled followers",
             ),
             (
+                having(TOPIC_RESOURCE, "leader.replication.throttled.replicas"),
+                "leader.replication.throttled.replicas can stall moves at any --rate; delete it from these topics",
+            ),
+            (
                 having(BROKER_RESOURCE, RATE),
                 "brokers with their own follower.replication.throttled.rate ignore --rate",
             ),
         ];
-        let warnings = lists.iter().filter(|(names, _)| !names.is_empty()).map(|(names, text)| {
-            match names.split_at(names.len().min(3)) {
-                (all, []) => format!("{text}: {}", all.join(", ")),
-                (first, rest) => format!("{text}: {} and {} more", first.join(", "), rest.len()),
-            }
-        });
+        let warnings = lists.into_iter().filter_map(|(names, text)| with_names(text, names));
         Ok((layout, warnings.collect()))
+    }
+}
+
+/// Returns a warning with the first names, unless there are none.
+fn with_names(text: &str, names: Vec<String>) -> Option<String> {
+    match names.split_at(names.len().min(3)) {
+        ([], _) => None,
+        (all, []) => Some(format!("{text}: {}", all.join(", "))),
+        (first, rest) => Some(format!("{text}: {} and {} more", first.join(", "), rest.len())),
     }
 }

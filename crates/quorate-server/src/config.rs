@@ -74,6 +74,8 @@ pub struct Config {
     pub(crate) network: NetworkSettings,
     /// `quorate.http.listener`. An empty host means all addresses.
     pub(crate) http_listener: Option<Endpoint>,
+    /// `quorate.broker.client.config`.
+    pub(crate) broker_client: Option<PathBuf>,
     /// All keys and values. Those of the controller service are not validated yet.
     properties: Properties,
     /// `unstable.feature.versions.enable`: whether unreleased feature levels are allowed.
@@ -173,6 +175,10 @@ impl Config {
             metadata_dir: directories.metadata,
             directories: directories.all,
             network: network::settings(properties, &listeners.names)?,
+            broker_client: properties
+                .text("quorate.broker.client.config")?
+                .filter(|it| !it.is_empty())
+                .map(PathBuf::from),
             http_listener: http::listener(properties)?,
             listeners,
             static_voters,

@@ -17,6 +17,7 @@
 mod broker_monitor;
 mod config;
 mod connections;
+mod disk_reader;
 mod dry_run;
 mod error;
 mod exposure;

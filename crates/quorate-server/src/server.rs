@@ -61,6 +61,7 @@ impl Server {
                 warn!(%error, "cannot start a thread to plan moves");
             }
         }));
+        controller.set_disk_reader(crate::disk_reader::new(config.broker_client.clone()));
         let shared = limits.clone();
         controller.set_rejection_source(move || shared.take_rejections());
         controller.on_connection_limits(connections::follow(config.clone(), limits)?);

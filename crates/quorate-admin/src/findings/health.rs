@@ -5,7 +5,7 @@ use quorate_wire::message::{
     PartitionCount,
 };
 
-use super::{Finding, FindingKind, described, format_age, sorted};
+use super::{Finding, FindingKind, described, format_age, printable, sorted};
 use crate::join_ids;
 
 /// The most brokers that one message names, and the most findings about rejected brokers.
@@ -38,7 +38,7 @@ pub(crate) fn findings(health: &ClusterHealth) -> Vec<Finding> {
     findings.extend((health.suspended_count > 0).then(|| suspended(health)));
     findings.extend(health.moves.iter().filter(|it| !it.problem.is_empty()).map(|plan| {
         if plan.state.is_empty() {
-            let step = "Start those brokers, or add others. See docs/operating/balancing.md";
+            let step = "See docs/operating/balancing.md";
             return Finding::new(FindingKind::StalledMoves, -1, &plan.problem, step);
         }
         let step = "`quorate moves` has the details, and can resume or cancel the plan or change its \
@@ -69,6 +69,7 @@ pub(crate) fn facts(health: &ClusterHealth, has_active_broker: bool) -> Vec<Stri
         let (count, names) = (all.count, some(&all.examples, all.count));
         facts.push(format!("partitions that lack a copy at present: {count} ({names})"));
     }
+    facts.extend(health.moves.iter().flat_map(|it| &it.notes).map(|it| printable(it)));
     for plan in health.moves.iter().filter(|it| !it.state.is_empty() && it.problem.is_empty()) {
         let waits = plan.waits.iter().map(|wait| format!("; {}", wait.example));
         facts.push(summary(plan) + &String::from_iter(waits));

@@ -1,28 +1,31 @@
 //! Executes a stored plan, in repeated passes of bounded steps.
 //!
 //! A pass admits moves, and their throttles are written after it. The next pass starts them,
-//! because a broker applies partitions before configs if it gets both at once. The first pass only
-//! looks, since it has yet to find the moves that a previous leader started.
+//! because a broker applies partitions before configs if it gets both at once.
+
+mod visit;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use quorate_core::Instant;
-use quorate_metadata::{BROKER_RESOURCE, Metadata, NO_LEADER, Partition, PartitionId};
+use quorate_metadata::{BROKER_RESOURCE, Metadata, PartitionId};
 use quorate_wire::Uuid;
 use quorate_wire::codec::MAX_STRING_LEN;
 use quorate_wire::message::DescribedPlan;
 use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
 
-use super::progress::{Progress, Wait};
-use super::{Move, RATE, Stage, State, StoredPlan, config_record, stored};
+use self::visit::History;
+use super::progress::Progress;
+use super::readings::Readings;
+use super::space::Claims;
+use super::{Move, RATE, State, StoredPlan, config_record};
 use crate::audit::audit;
 use crate::brokers::Brokers;
-use crate::configs::{flags, min_insync_replicas};
 use crate::describe_brokers::count;
 use crate::error::ApiError;
 use crate::partitions::Updater;
-use crate::placement::is_cordoned;
 use crate::turn::Turn;
 
 /// The pause between passes is the sum of these two.
@@ -31,29 +34,41 @@ const PAUSE_PER_MOVE: Duration = Duration::from_micros(20);
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The admissions and elections of one pass, and the throttle lists of one step.
 const MAX_CHANGES: usize = 100;
-/// Brokers delete a removed replica after `file.delete.delay.ms`, by default a minute.
-const DELETION_DELAY: Duration = Duration::from_secs(70);
 /// A plan that advances nowhere for this long needs an operator. It covers a broker's restart.
 const STALLED_AFTER: Duration = Duration::from_secs(600);
+
+/// In a pass, `next` is the index of the next move.
+#[derive(Clone, Copy)]
+enum Phase {
+    /// The first pass finds the moves that a previous leader started, and admits none.
+    Surveying {
+        next: usize,
+    },
+    Resting {
+        until: Instant,
+    },
+    Moving {
+        next: usize,
+    },
+    /// No move has work left. The throttles are removed, and then the plan.
+    CleaningUp,
+}
 
 pub(super) struct Executor {
     pub(super) plan: StoredPlan,
     pub(super) state: State,
     pub(super) status: DescribedPlan,
     pub(super) due: Instant,
-    next_pass: Instant,
-    /// The next move of the current pass.
-    cursor: usize,
+    pub(super) claims: Claims,
+    phase: Phase,
     pass: Progress,
-    previous: Option<Progress>,
+    /// The last complete pass.
+    previous: Progress,
     /// The admissions and elections of the current pass.
     changes: usize,
     /// The admitted and running moves, which are throttled, with the time since when.
-    active: BTreeMap<PartitionId, Instant>,
-    /// For each move, the time at which it was first seen to have ended.
-    ended: Vec<Option<Instant>>,
-    /// For each move, whether it has had its chance to elect the preferred leader.
-    has_elected: Vec<bool>,
+    active: BTreeMap<PartitionId, (Instant, Move)>,
+    histories: Vec<History>,
     elects_from: Instant,
     /// The topics whose throttle lists must be checked.
     outdated: BTreeSet<Uuid>,
@@ -66,14 +81,13 @@ impl Executor {
             state: State::read(turn.latest()),
             status: DescribedPlan::default(),
             due: turn.now(),
-            next_pass: turn.now(),
-            cursor: 0,
+            claims: Claims::default(),
+            phase: Phase::Surveying { next: 0 },
             pass: Progress::default(),
-            previous: None,
+            previous: Progress::default(),
             changes: 0,
             active: BTreeMap::new(),
-            ended: vec![None; plan.moves.len()],
-            has_elected: vec![false; plan.moves.len()],
+            histories: vec![History::default(); plan.moves.len()],
             elects_from,
             outdated: BTreeSet::new(),
             advanced_at: turn.now(),
@@ -93,7 +107,9 @@ impl Executor {
                 "changing the state of a plan"
             );
             // A pass must see all moves in one state.
-            self.cursor = 0;
+            if let Phase::Surveying { next } | Phase::Moving { next } = &mut self.phase {
+                *next = 0;
+            }
         }
         self.outdated.extend(self.active.keys().map(|id| id.topic));
         self.due = turn.now();
@@ -103,10 +119,33 @@ impl Executor {
     /// Whether the plan can do nothing more without this broker.
     pub(super) fn is_blocked_by(&self, broker: i32) -> bool {
         matches!(self.state, State::Running { .. })
-            && self.previous.as_ref().is_some_and(|it| !it.advances && it.awaited.contains(&broker))
+            && !self.previous.advances
+            && self.previous.awaited.contains(&broker)
     }
 
-    fn is_running(&self, turn: &Turn<'_, '_>) -> bool {
+    /// Whether it is blocked because it copies to this broker, which a new plan would avoid.
+    pub(super) fn waits_for_receiver(&self, broker: i32) -> bool {
+        self.is_blocked_by(broker) && self.previous.absent_receivers.contains(&broker)
+    }
+
+    /// Whether the plan advances, and has only necessary moves.
+    pub(super) fn is_repairing(&self, turn: &Turn<'_, '_>) -> bool {
+        let is_stuck = !self.previous.advances && !self.previous.awaited.is_empty();
+        self.is_running(turn)
+            && !is_stuck
+            && ["heal", "drain", "repair"].contains(&self.plan.kind.as_str())
+    }
+
+    pub(super) fn needs_sizes(&self, turn: &Turn<'_, '_>) -> bool {
+        self.is_running(turn) || !self.active.is_empty()
+    }
+
+    /// Describes a running move that does harm, and cannot be reverted.
+    pub(super) fn alarm(&self) -> Option<&str> {
+        self.previous.alarm.as_deref()
+    }
+
+    pub(super) fn is_running(&self, turn: &Turn<'_, '_>) -> bool {
         self.plan.damage.is_none()
             && matches!(self.state, State::Running { until_ms } if turn.cx.wall_ms() < until_ms)
     }
@@ -116,38 +155,56 @@ impl Executor {
         &mut self,
         turn: &mut Turn<'_, '_>,
         brokers: &mut Brokers,
+        readings: &Readings,
     ) -> Result<bool, ApiError> {
         let (now, limit) = (turn.now(), turn.config.step_partitions.max(1));
         self.due = now + RETRY_BACKOFF;
-        let has_ended = |it: &Executor| it.previous.as_ref().is_some_and(|it| !it.is_open);
-        if self.previous.is_some() {
+        if !matches!(self.phase, Phase::Surveying { .. }) {
             self.write_throttles(turn, limit.min(MAX_CHANGES))?;
         }
-        if has_ended(self) && self.outdated.is_empty() {
-            let records = self.plan.removal(turn.latest());
-            turn.append(Vec::from_iter(records.into_iter().map(MetadataRecord::Config)))?;
-            let DescribedPlan { total, done, skipped, .. } = self.status;
-            audit!(turn, plan = self.plan.id, total, done, skipped, "removing a plan of moves");
-            return Ok(true);
-        } else if !has_ended(self) && self.next_pass <= now {
-            if self.cursor == 0 {
-                self.begin_pass();
+        match &mut self.phase {
+            Phase::Resting { until } if *until <= now => self.phase = Phase::Moving { next: 0 },
+            Phase::Surveying { next } | Phase::Moving { next } => {
+                let end = self.plan.moves.len().min(next.saturating_add(limit));
+                let moves = std::mem::replace(next, end)..end;
+                self.continue_pass(turn, brokers, readings, moves)?;
             }
-            let active = self.active.keys().filter_map(|id| self.plan.find(*id));
-            self.pass.count_active(turn.latest(), active);
-            let mut updater = Updater::new(turn, brokers.removals());
-            let end = self.plan.moves.len().min(self.cursor.saturating_add(limit));
-            for index in std::mem::replace(&mut self.cursor, end)..end {
-                self.visit(turn, brokers, &mut updater, index);
+            Phase::CleaningUp if self.outdated.is_empty() => {
+                let records = self.plan.removal(turn.latest());
+                turn.append(Vec::from_iter(records.into_iter().map(MetadataRecord::Config)))?;
+                let DescribedPlan { total, done, skipped, .. } = self.status;
+                audit!(turn, plan = self.plan.id, total, done, skipped, "removing a plan of moves");
+                return Ok(true);
             }
-            let records = updater.into_records();
-            brokers.append(turn, records)?;
-            if end == self.plan.moves.len() {
-                self.end_pass(turn);
-            }
+            Phase::Resting { .. } | Phase::CleaningUp => {}
         }
-        self.due = if self.outdated.is_empty() && !has_ended(self) { self.next_pass } else { now };
+        self.due = match self.phase {
+            Phase::Resting { until } if self.outdated.is_empty() => until,
+            _ => now,
+        };
         Ok(false)
+    }
+
+    fn continue_pass(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        brokers: &mut Brokers,
+        readings: &Readings,
+        moves: Range<usize>,
+    ) -> Result<(), ApiError> {
+        if moves.start == 0 {
+            self.begin_pass();
+            self.claims.expire(readings);
+        }
+        self.pass.count_active(turn.latest(), self.active.values().map(|it| &it.1));
+        let mut updater = Updater::new(turn, brokers.removals());
+        moves.clone().for_each(|index| self.visit(turn, brokers, readings, &mut updater, index));
+        let records = updater.into_records();
+        brokers.append(turn, records)?;
+        if moves.end == self.plan.moves.len() {
+            self.end_pass(turn);
+        }
+        Ok(())
     }
 
     fn throttle(&self, latest: &Metadata, topic: Uuid) -> Option<ConfigRecord> {
@@ -179,14 +236,15 @@ impl Executor {
     fn end_pass(&mut self, turn: &Turn<'_, '_>) {
         let mut pass = std::mem::take(&mut self.pass);
         // Admissions use the previous pass's figures, so one pass is not conclusive.
-        if pass.lacks_space() && self.previous.as_ref().is_some_and(Progress::lacks_space) {
+        if [&pass, &self.previous].iter().all(|it| it.lacks_space(self.plan.heals())) {
             audit!(WARN: turn, plan = self.plan.id, "giving up the remaining moves for lack of space");
             pass.is_open = false;
         }
-        if self.previous.is_none() || !pass.is_open {
+        let is_first = matches!(self.phase, Phase::Surveying { .. });
+        if is_first || !pass.is_open {
             self.outdated = self.plan.topics();
         }
-        pass.advances |= self.previous.is_none() || !self.is_running(turn);
+        pass.advances |= is_first || !self.is_running(turn);
         if pass.advances {
             self.advanced_at = turn.now();
         }
@@ -202,14 +260,25 @@ impl Executor {
             }
         }
         let pause = PAUSE + PAUSE_PER_MOVE * count(self.plan.moves.len()).unsigned_abs();
-        (self.cursor, self.next_pass, self.previous) = (0, turn.now() + pause, Some(pass));
+        self.phase = if pass.is_open {
+            Phase::Resting { until: turn.now() + pause }
+        } else {
+            Phase::CleaningUp
+        };
+        self.previous = pass;
         self.publish(turn);
     }
 
     fn publish(&mut self, turn: &Turn<'_, '_>) {
-        let mut status = self.previous.as_ref().map(|it| it.status.clone()).unwrap_or_default();
+        let mut status = self.previous.status.clone();
         let obstacle = status.waits.iter().min_by_key(|it| it.reason == "queued");
         let stall = obstacle.filter(|_| turn.now().since(self.advanced_at) > STALLED_AFTER);
+        // These waits rarely end without an operator.
+        let is_stuck = !self.previous.advances && !self.previous.frees_space;
+        let stall = stall.or(status
+            .waits
+            .iter()
+            .find(|it| is_stuck && ["disk", "sizes"].contains(&it.reason.as_str())));
         let (state, problem) = match (self.state, self.plan.damage) {
             (State::Cancelled, _) => ("cancelling", status.problem.clone()),
             (_, Some(damage)) => ("paused", format!("the plan is damaged: {damage}")),
@@ -237,186 +306,4 @@ impl Executor {
         status.rate = rate.unwrap_or(0).try_into().unwrap_or(i64::MAX);
         self.status = status;
     }
-
-    fn visit(
-        &mut self,
-        turn: &Turn<'_, '_>,
-        brokers: &Brokers,
-        updater: &mut Updater<'_, '_, '_>,
-        index: usize,
-    ) {
-        let (now, latest, it) = (turn.now(), turn.latest(), &self.plan.moves[index].clone());
-        let (partition, is_orphaned) =
-            (latest.partition(it.id), it.to.iter().any(|id| latest.broker(*id).is_none()));
-        let is_cancelled = self.state == State::Cancelled || (is_orphaned && self.is_running(turn));
-        let topic = latest.topic(it.id.topic).map_or("", |topic| topic.name());
-        let (from, to, number) = (&it.from, &it.to, it.id.index);
-        let log = |event: &str| audit!(turn, topic, partition = number, ?from, ?to, "{event}");
-        let (stage, end) = match it.stage(partition) {
-            Stage::Pending if is_orphaned => {
-                (Stage::Changed, "skipping a move: a broker was unregistered")
-            }
-            Stage::Pending if it.is_below(min_insync_replicas(turn, topic)) => {
-                (Stage::Changed, "skipping a move: the minimum ISR is too high")
-            }
-            Stage::Changed => (Stage::Changed, "skipping a move: a client has moved the partition"),
-            Stage::Done if self.previous.is_some() => (Stage::Done, "a move is done"),
-            stage => (stage, ""),
-        };
-        if !end.is_empty() && self.ended[index].is_none() {
-            log(end);
-        }
-        let (since, mut wait) = (self.active.get(&it.id).copied(), None);
-        let is_active = match (stage, partition) {
-            (_, Some(partition)) if is_cancelled && it.can_revert(partition) => {
-                updater.revert_move(partition, &it.from);
-                log("reverting a move");
-                self.pass.is_open = true;
-                false
-            }
-            (Stage::Running, Some(partition)) => {
-                wait = obstacle(latest, brokers, it, partition);
-                self.pass.add_running(latest, it, now.since(since.unwrap_or(now)));
-                // A move that can neither return nor end becomes an ordinary reassignment.
-                !(is_cancelled && wait.take().is_some())
-            }
-            (Stage::Pending, Some(partition)) if self.is_running(turn) => {
-                wait = obstacle(latest, brokers, it, partition);
-                if since.is_none() {
-                    wait = self.admit(latest, it, partition, wait);
-                    if wait == Some(Wait::Turn) && partition.isr().len() < it.from.len() {
-                        self.pass.urgent.extend(it.receivers().chain([partition.leader()]));
-                    }
-                } else if wait.is_none() && self.pass.is_overloaded(it, partition.leader()) {
-                    wait = Some(Wait::Turn);
-                } else if wait.is_none() && stored::is_throttled(latest, topic, it) {
-                    updater.start_move(partition, &it.to);
-                    log("starting a move");
-                } else if wait.is_none() && !self.outdated.contains(&it.id.topic) {
-                    wait = Some(Wait::Throttle);
-                }
-                wait.is_none_or(|wait| wait == Wait::Throttle)
-            }
-            (Stage::Done, Some(partition)) if !self.has_elected[index] && self.is_running(turn) => {
-                let removals = brokers.removals();
-                let is_needed = partition.leader() != it.to[0]
-                    && partition.isr().contains(&it.to[0])
-                    && !removals.demoted.contains(&it.to[0]);
-                if is_needed
-                    && (now < self.elects_from
-                        || removals.catching_up.contains(&it.id)
-                        || self.changes >= MAX_CHANGES)
-                {
-                    wait = Some(Wait::Election);
-                } else if is_needed {
-                    self.changes += 1;
-                    updater.elect_preferred(partition);
-                }
-                self.has_elected[index] = wait.is_none();
-                false
-            }
-            _ => false,
-        };
-        if is_active != since.is_some() {
-            self.outdated.insert(it.id.topic);
-            match is_active {
-                true => self.active.insert(it.id, now),
-                false => self.active.remove(&it.id),
-            };
-        }
-        self.pass.is_open |=
-            is_active || wait.is_some() || (stage == Stage::Pending && !is_cancelled);
-        self.pass.advances |= wait.map_or(is_active, |wait| wait == Wait::Election);
-        wait.into_iter().for_each(|wait| self.pass.add_wait(latest, it, wait));
-        self.account(now, index, stage, is_active);
-    }
-
-    /// Gives a pending move its turn, or returns why it waits.
-    fn admit(
-        &mut self,
-        latest: &Metadata,
-        it: &Move,
-        partition: Partition<'_>,
-        obstacle: Option<Wait>,
-    ) -> Option<Wait> {
-        let Some(previous) = &self.previous else { return obstacle.or(Some(Wait::Turn)) };
-        let mut full = None;
-        for id in it.receivers().filter(|_| it.size > 0) {
-            let reserved = self.pass.reserved.entry(id).or_default();
-            *reserved += it.size.cast_signed();
-            let needed =
-                u64::try_from(*reserved + previous.used.get(&id).unwrap_or(&0)).unwrap_or(0);
-            full = full.or(self
-                .plan
-                .free
-                .get(&id)
-                .filter(|free| needed > **free)
-                .map(|_| Wait::Space(id)));
-        }
-        if let Some(wait) = obstacle.or(full) {
-            return Some(wait);
-        }
-        let is_urgent = partition.isr().len() < it.from.len();
-        let yields = !is_urgent
-            && it.receivers().chain([partition.leader()]).any(|id| previous.urgent.contains(&id));
-        if yields || self.pass.is_busy(it, partition.leader()) || self.changes >= MAX_CHANGES {
-            return Some(Wait::Turn);
-        }
-        self.changes += 1;
-        self.pass.occupy(latest, it, partition);
-        None
-    }
-
-    /// Adds a move to the counts and to the used space.
-    fn account(&mut self, now: Instant, index: usize, stage: Stage, is_active: bool) {
-        let (it, Progress { status, used, frees_space, .. }) =
-            (&self.plan.moves[index], &mut self.pass);
-        let (size, bytes) = (it.size.cast_signed(), it.bytes().cast_signed());
-        match stage {
-            Stage::Deleted | Stage::Changed => status.skipped += 1,
-            _ => status.total_bytes = status.total_bytes.saturating_add(bytes),
-        }
-        if stage == Stage::Done {
-            status.done += 1;
-            status.done_bytes = status.done_bytes.saturating_add(bytes);
-        }
-        if is_active || stage == Stage::Done {
-            it.receivers().for_each(|id| *used.entry(id).or_default() += size);
-        }
-        let ended = &mut self.ended[index];
-        *ended = (!matches!(stage, Stage::Pending | Stage::Running)).then(|| ended.unwrap_or(now));
-        match ended.filter(|_| stage != Stage::Changed) {
-            Some(at) if now < at + DELETION_DELAY => *frees_space = true,
-            Some(_) => it.donors().for_each(|id| *used.entry(id).or_default() -= size),
-            None => {}
-        }
-    }
-}
-
-/// Returns what keeps a move from starting or, if it runs, from ending.
-fn obstacle(
-    latest: &Metadata,
-    brokers: &Brokers,
-    it: &Move,
-    partition: Partition<'_>,
-) -> Option<Wait> {
-    if partition.leader() == NO_LEADER {
-        return Some(Wait::Leader);
-    }
-    let (has_started, lags) =
-        (partition.is_reassigning(), |id: &i32| !partition.isr().contains(id));
-    let can_receive = |id| {
-        let broker = latest.broker(id).filter(|broker| brokers.is_active(broker));
-        broker.is_some_and(|it| {
-            has_started || !(is_cordoned(it) || flags::DRAINING.is_set(latest, id))
-        })
-    };
-    if let Some(id) = it.receivers().find(|id| !can_receive(*id)) {
-        return Some(Wait::Receiver(id));
-    }
-    // A degraded partition gets extra load only from a move that adds an in-sync copy.
-    let repairs = it.to.len() > it.from.len() || it.donors().any(|id| lags(&id));
-    let needs_all =
-        it.to.len() < it.from.len() || !(has_started || repairs || it.starts_from(&it.to));
-    it.from.iter().find(|id| needs_all && it.to.contains(id) && lags(id)).map(|id| Wait::Isr(*id))
 }

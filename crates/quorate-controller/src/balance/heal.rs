@@ -1,21 +1,25 @@
-//! Rebuilds the replicas of brokers that have been down for `quorate.broker.heal.after.ms`.
+//! Rebuilds the replicas that have been lost for `quorate.broker.heal.after.ms`, with their broker
+//! or their directory. That comes before any other plan.
+
+mod job;
+mod memory;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::time::Duration;
 
-use quorate_balance::BrokerState;
 use quorate_core::Instant;
-use quorate_metadata::{Broker, Metadata, TOPIC_RESOURCE};
 use quorate_wire::metadata::ConfigRecord;
 use tracing::warn;
 
+use self::job::{Job, Outcome};
+pub use self::memory::Memory;
 use super::executor::Executor;
-use super::{State, StoredPlan, layout};
+use super::readings::{Reading, Readings};
+use super::{Move, State};
 use crate::audit::audit;
 use crate::brokers::Brokers;
-use crate::configs::min_insync_replicas;
-use crate::configs::schema::MIN_INSYNC_REPLICAS;
+use crate::configs::{flags, min_insync_replicas};
 use crate::health::is_starting;
 use crate::turn::Turn;
 
@@ -23,128 +27,287 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The longest pause between attempts. Planning reads every partition.
 const MAX_RETRY: Duration = Duration::from_secs(300);
 
-type Outcome = Result<StoredPlan, String>;
+/// A broker that is fenced, or has a failed directory.
+struct Loss {
+    is_fenced: bool,
+    lost_replicas: i32,
+    since: Instant,
+    /// The last time at which a rule held healing back.
+    held_at: Instant,
+    epoch: i64,
+    /// Its registrations since it last served.
+    starts: u32,
+}
 
+struct Attempt {
+    brokers: BTreeSet<i32>,
+    /// The plan that was stored at its start.
+    beside: Option<String>,
+    /// The outcomes of healing and, if that has no plan, of the interrupted drain.
+    result: Receiver<(Option<Outcome>, Option<Outcome>)>,
+}
+
+#[derive(Default)]
 pub(super) struct Healer {
     /// `None` if healing is off.
     pub(super) due: Option<Instant>,
-    /// The time since which this leader has seen each broker down, by id and broker epoch.
-    down: BTreeMap<(i32, i64), Instant>,
-    /// The brokers for which the worker is planning.
-    planning: Option<(Vec<i32>, Receiver<Outcome>)>,
+    losses: BTreeMap<i32, Loss>,
+    attempt: Option<Attempt>,
     next_attempt: Instant,
-    /// The reason why the last attempt has stored no plan, while a broker is dead.
-    pub(super) problem: String,
+    /// The brokers of the latest plan that this leader has stored.
+    planned: BTreeSet<i32>,
+    pub(super) needs_sizes: bool,
+    /// The rule that holds healing back, and the reasons why the last attempt has stored no plan.
+    hold: Option<String>,
+    heal_failure: Option<String>,
+    pub(super) drain_failure: Option<String>,
 }
 
 impl Healer {
     pub(super) fn new(turn: &Turn<'_, '_>) -> Healer {
         let due = (!turn.config.heal_after.is_zero()).then(|| turn.now() + INTERVAL);
-        Healer {
-            due,
-            down: BTreeMap::new(),
-            planning: None,
-            next_attempt: turn.now(),
-            problem: String::new(),
-        }
+        Healer { due, ..Healer::default() }
     }
 
-    /// Returns the records that store a plan, or cancel one that a dead broker blocks.
+    pub(super) fn problems(&self) -> impl Iterator<Item = String> {
+        self.hold.iter().chain(&self.heal_failure).cloned()
+    }
+
+    /// Returns the records that store a plan, cancel one, or update the memory.
     pub(super) fn check(
         &mut self,
         turn: &mut Turn<'_, '_>,
         brokers: &Brokers,
+        readings: &Readings,
         executor: Option<&Executor>,
+    ) -> Vec<ConfigRecord> {
+        (self.due, self.needs_sizes) = (Some(turn.now() + INTERVAL), self.attempt.is_some());
+        let mut memory = Memory::read(turn.latest());
+        self.observe(turn, executor);
+        let (latest, census) = (turn.latest(), &turn.requests.census);
+        if census.is_current(latest) {
+            memory.declined.retain(|id| self.losses.contains_key(id));
+            memory.resume.iter_mut().for_each(|it| {
+                it.brokers.retain(|id| census.broker(*id).is_some_and(|it| it.replicas > 0))
+            });
+        }
+        memory.resume.take_if(|it| {
+            it.brokers
+                .retain(|id| latest.broker(*id).is_none() || flags::DRAINING.is_set(latest, *id));
+            it.brokers.is_empty()
+        });
+        let mut declined = memory.declined.clone();
+        let paused = executor.filter(|it| it.plan.heals() && it.state == State::Paused);
+        declined.extend(paused.iter().flat_map(|it| &it.plan.moves).flat_map(Move::donors));
+        let due = self.due_brokers(turn, brokers, &declined);
+        self.heal_failure.take_if(|_| due.is_empty());
+        self.drain_failure.take_if(|_| memory.resume.is_none());
+
+        let records = match executor {
+            _ if self.attempt.is_some() => {
+                self.finish(turn, &due, executor, &mut memory).unwrap_or_default()
+            }
+            Some(it) if it.state == State::Cancelled => Vec::new(),
+            Some(it)
+                if due.iter().any(|id| it.is_blocked_by(*id) && self.losses[id].is_fenced)
+                    && it.plan.heals() =>
+            {
+                self.displace(turn, it, &mut memory)
+            }
+            Some(it) if it.plan.heals() && it.is_running(turn) && due.is_subset(&self.planned) => {
+                Vec::new()
+            }
+            _ if due.is_empty() && (executor.is_some() || memory.resume.is_none()) => Vec::new(),
+            _ => {
+                self.begin(turn, readings, due, executor, &memory);
+                Vec::new()
+            }
+        };
+        [memory.changes(turn.latest()), records].concat()
+    }
+
+    fn observe(&mut self, turn: &Turn<'_, '_>, executor: Option<&Executor>) {
+        let (now, mut previous) = (turn.now(), std::mem::take(&mut self.losses));
+        for broker in turn.latest().brokers() {
+            let (id, epoch, is_fenced) = (broker.id(), broker.epoch(), broker.is_fenced());
+            let (replicas, lost_replicas) =
+                turn.requests.census.broker(id).map_or((0, 0), |it| (it.replicas, it.lost.count));
+            let is_needed = replicas > 0 || executor.is_some_and(|it| it.is_blocked_by(id));
+            if (is_fenced && is_needed) || lost_replicas > 0 {
+                // Another failed directory gets its own delay.
+                let old = previous
+                    .remove(&id)
+                    .filter(|it| it.is_fenced == is_fenced && lost_replicas <= it.lost_replicas);
+                let (since, held_at, starts) = old.map_or((now, now, 0), |it| {
+                    (it.since, it.held_at, it.starts + u32::from(it.epoch != epoch))
+                });
+                self.losses
+                    .insert(id, Loss { is_fenced, lost_replicas, since, held_at, epoch, starts });
+            }
+        }
+    }
+
+    /// Returns the brokers to heal now, and notes the rule that holds another back.
+    fn due_brokers(
+        &mut self,
+        turn: &Turn<'_, '_>,
+        brokers: &Brokers,
+        declined: &BTreeSet<i32>,
+    ) -> BTreeSet<i32> {
+        let (now, latest, delay) = (turn.now(), turn.latest(), turn.config.heal_after);
+        let running = || latest.brokers().filter(|it| !it.is_fenced());
+        // A third of the cluster may be a zone that has no rack name, or the rest of a power cycle.
+        let is_outage = |lost: usize, whole: usize| lost > 1 && 2 * lost >= whole;
+        let fenced = self.losses.values().filter(|it| it.is_fenced).count();
+        let are_many_down = is_outage(fenced, running().count());
+        let are_many_damaged =
+            is_outage(self.losses.len(), running().count() + fenced - self.losses.len());
+        let (racks, mut due) =
+            (BTreeSet::from_iter(running().map(|it| it.rack())), BTreeSet::new());
+        self.hold = None;
+        for broker in latest.brokers() {
+            let id = broker.id();
+            let Some(loss) = self.losses.get_mut(&id) else { continue };
+            let rules = [
+                (declined.contains(&id), "an operator has paused or cancelled its healing"),
+                (
+                    are_many_down || (are_many_damaged && !loss.is_fenced),
+                    "a third of the brokers or more have failed, which looks like an outage",
+                ),
+                (
+                    !racks.contains(&broker.rack()),
+                    "its rack has no running broker, which looks like an outage",
+                ),
+                (brokers.removals().demoted.contains(&id), "it is demoted, as for maintenance"),
+            ];
+            let mut rule = rules.into_iter().find(|it| it.0).map(|it| it.1);
+            if rule.is_some() {
+                loss.held_at = now;
+            } else if loss.is_fenced && loss.starts <= 1 && is_starting(now, brokers, broker) {
+                // A slow start is no fault, so this is not reported.
+                continue;
+            } else if now.since(loss.held_at) >= delay {
+                due.insert(id);
+            }
+            if let Some(rule) = rule.take_if(|_| {
+                now.since(loss.since) >= delay
+                    && !(loss.is_fenced && is_starting(now, brokers, broker))
+            }) {
+                let command = if loss.is_fenced {
+                    format!("broker drain {id}")
+                } else {
+                    "rebalance --repair-only".to_owned()
+                };
+                self.hold = Some(format!(
+                    "broker {id} is not healed: {rule}; `quorate {command}` rebuilds its replicas"
+                ));
+            }
+        }
+        due
+    }
+
+    /// Starts planning, once that is due and the sizes are there.
+    fn begin(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        readings: &Readings,
+        brokers: BTreeSet<i32>,
+        executor: Option<&Executor>,
+        memory: &Memory,
+    ) {
+        self.needs_sizes = self.next_attempt <= turn.now();
+        let (mut silent, mut lacks_sizes) = (Vec::new(), false);
+        for id in turn.latest().brokers().filter(|it| it.is_active()).map(|it| it.id()) {
+            match readings.of(turn, id) {
+                Reading::Awaited => return,
+                Reading::Current(_) => {}
+                Reading::Silent => silent.push(id),
+                Reading::Unreadable => lacks_sizes = true,
+            }
+        }
+        if !self.needs_sizes {
+            return;
+        }
+        let job = Job {
+            id: turn.random(),
+            metadata: turn.latest().clone(),
+            sizes: readings.sizes.clone(),
+            default_min_isr: min_insync_replicas(turn, ""),
+            silent,
+            lacks_sizes,
+        };
+        let trusts_plan = executor.is_some_and(|it| it.is_repairing(turn));
+        let (drain, (sender, result)) =
+            (memory.resume.clone().filter(|_| executor.is_none()), channel());
+        self.attempt = Some(Attempt {
+            brokers: brokers.clone(),
+            beside: executor.map(|it| it.plan.id.clone()),
+            result,
+        });
+        let job = move || {
+            let healed = (!brokers.is_empty()).then(|| job.heal(&brokers, trusts_plan));
+            let drained = drain.filter(|_| !matches!(healed, Some(Ok(_)))).map(|it| job.drain(&it));
+            drop(sender.send((healed, drained)));
+        };
+        match &mut turn.requests.worker {
+            Some(worker) => worker(Box::new(job)),
+            None => job(),
+        }
+    }
+
+    fn finish(
+        &mut self,
+        turn: &Turn<'_, '_>,
+        due: &BTreeSet<i32>,
+        executor: Option<&Executor>,
+        memory: &mut Memory,
     ) -> Option<Vec<ConfigRecord>> {
-        let (now, config) = (turn.now(), turn.config());
-        self.due = Some(now + INTERVAL);
-        let keys = candidates(turn, brokers, executor).into_iter().map(|it| (it.id(), it.epoch()));
-        self.down = keys.map(|key| (key, self.down.get(&key).copied().unwrap_or(now))).collect();
-        let dead = self.down.iter().filter(|(_, since)| now.since(**since) >= config.heal_after);
-        let dead: Vec<_> = dead.map(|((id, _), _)| *id).collect();
-        if dead.is_empty() || executor.is_some() {
-            self.problem.clear();
+        let outcome = Some(self.attempt.as_ref()?.result.try_recv())
+            .filter(|it| !matches!(it, Err(TryRecvError::Empty)))?;
+        let Attempt { brokers, beside, .. } = self.attempt.take()?;
+        if !brokers.is_subset(due) || beside.as_ref() != executor.map(|it| &it.plan.id) {
+            return None;
         }
-
-        if let Some((planned, receiver)) = &self.planning {
-            let outcome =
-                Some(receiver.try_recv()).filter(|it| !matches!(it, Err(TryRecvError::Empty)))?;
-            let is_current = executor.is_none() && planned.iter().all(|id| dead.contains(id));
-            (self.planning, self.next_attempt) = (None, now + config.heal_after.min(MAX_RETRY));
-            match outcome.ok().filter(|_| is_current)? {
-                Ok(mut plan) => {
-                    audit!(WARN: turn, brokers = ?dead, "rebuilding the replicas of dead brokers");
-                    return Some(plan.store(turn.latest(), config.heal_rate, turn.cx.wall_ms()));
-                }
-                Err(reason) => {
-                    warn!(brokers = ?dead, reason, "cannot rebuild the replicas of dead brokers");
-                    self.problem =
-                        format!("the replicas of brokers {dead:?} cannot be rebuilt: {reason}");
-                }
+        self.next_attempt = turn.now() + turn.config.heal_after.min(MAX_RETRY);
+        let ((healed, drained), ids) = (outcome.ok()?, Vec::from_iter(brokers.iter().copied()));
+        match (healed, executor) {
+            (_, Some(it)) if it.state == State::Cancelled => {}
+            (Some(Ok(_)), Some(it)) => return Some(self.displace(turn, it, memory)),
+            (_, Some(it)) if ids.iter().any(|id| it.waits_for_receiver(*id)) => {
+                return Some(self.displace(turn, it, memory));
             }
-        } else if let Some(executor) = executor {
-            let broker = dead.iter().find(|id| executor.is_blocked_by(**id))?;
-            audit!(WARN: turn, plan = executor.plan.id, broker, "cancelling a plan that waits for a dead broker");
-            return Some(vec![State::Cancelled.record()]);
-        } else if !dead.is_empty() && now >= self.next_attempt {
-            let (sender, receiver) = channel();
-            self.planning = Some((dead.clone(), receiver));
-            let (id, metadata, min_isr) =
-                (turn.random(), turn.latest().clone(), min_insync_replicas(turn, ""));
-            let job = move || drop(sender.send(plan(&metadata, &dead, min_isr, id)));
-            match &mut turn.requests.worker {
-                Some(worker) => worker(Box::new(job)),
-                None => job(),
+            (Some(Ok(mut plan)), None) => {
+                audit!(WARN: turn, brokers = ?ids, "rebuilding the replicas of dead brokers");
+                (self.planned, self.heal_failure) = (brokers, None);
+                return Some(plan.store(turn.latest(), turn.config.heal_rate, turn.cx.wall_ms()));
             }
+            (Some(Err(reason)), _) if executor.is_none_or(|it| !it.is_repairing(turn)) => {
+                warn!(brokers = ?ids, reason, "cannot rebuild the replicas of dead brokers");
+                self.heal_failure =
+                    Some(format!("the replicas of brokers {ids:?} cannot be rebuilt: {reason}"));
+            }
+            _ => {}
         }
-        None
+        let mut plan = drained?.map_err(|reason| self.drain_failure = Some(reason)).ok()?;
+        let drain = memory.resume.take()?;
+        audit!(turn, brokers = ?drain.brokers, "resuming a drain after healing");
+        Some(plan.store(turn.latest(), drain.rate, turn.cx.wall_ms()))
     }
-}
 
-/// Returns the brokers that are needed and down, unless that looks like an outage that will end.
-fn candidates<'t>(
-    turn: &'t Turn<'_, '_>,
-    brokers: &Brokers,
-    executor: Option<&Executor>,
-) -> Vec<&'t Broker> {
-    let (mut fenced, running): (Vec<_>, Vec<_>) =
-        turn.latest().brokers().partition(|it| it.is_fenced());
-    fenced.retain(|it| {
-        turn.requests.census.broker(it.id()).is_some_and(|it| it.replicas > 0)
-            || executor.is_some_and(|plan| plan.is_blocked_by(it.id()))
-    });
-    // A third of the cluster may be a zone that has no rack name, or the rest of a power cycle.
-    let is_outage = fenced.len() > 1 && 2 * fenced.len() >= running.len();
-    let racks: BTreeSet<_> = running.iter().map(|it| it.rack()).collect();
-    fenced.retain(|it| {
-        !is_outage
-            && racks.contains(&it.rack())
-            && !brokers.removals().demoted.contains(&it.id())
-            && !is_starting(turn.now(), brokers, it)
-    });
-    fenced
-}
-
-/// Plans by counts. It leaves out partitions that lack a broker, or are below their minimum ISR.
-fn plan(metadata: &Metadata, dead: &[i32], default_min_isr: usize, id: u64) -> Outcome {
-    let mut layout = layout(metadata, dead);
-    let states: BTreeMap<_, _> = layout.brokers.iter().map(|it| (it.id, it.state)).collect();
-    let active = states.values().filter(|it| **it == BrokerState::Active).count();
-    for it in &mut layout.partitions {
-        let own = metadata.config(TOPIC_RESOURCE, &it.topic, MIN_INSYNC_REPLICAS.name);
-        let min_isr = own.and_then(|text| text.trim().parse().ok()).unwrap_or(default_min_isr);
-        let held = it.replicas.iter().filter(|id| states[id] == BrokerState::Held).count();
-        it.pinned |= !it.replicas.iter().any(|id| dead.contains(id))
-            || !(min_isr..=active + held).contains(&it.replicas.len());
-    }
-    layout.repair_only = true;
-    let plan = quorate_balance::plan(&layout).map_err(|error| error.to_string())?;
-    if plan.moves.is_empty() {
-        return Err(
-            "their partitions have no other broker to go to, are offline or being reassigned, \
-                    or have fewer replicas than their minimum ISR"
-                .to_owned(),
+    fn displace(
+        &mut self,
+        turn: &Turn<'_, '_>,
+        executor: &Executor,
+        memory: &mut Memory,
+    ) -> Vec<ConfigRecord> {
+        let Executor { plan, status, .. } = executor;
+        audit!(WARN: turn, plan = plan.id, kind = plan.kind, "cancelling a plan for healing");
+        memory.displace(
+            turn.latest(),
+            plan,
+            executor.is_running(turn).then_some(status.rate.unsigned_abs()),
         );
+        self.next_attempt = turn.now();
+        vec![State::Cancelled.record()]
     }
-    Ok(StoredPlan::new(metadata, &layout, &plan, "heal", id))
 }

@@ -7,6 +7,7 @@ use quorate_balance::{Broker, BrokerState, Layout, Partition};
 use quorate_metadata::{Metadata, NO_LEADER};
 
 use crate::configs::flags::DRAINING;
+use crate::partitions::is_replica_lost;
 use crate::placement::is_cordoned;
 
 /// Builds a layout without sizes, in which `emptied`, draining and unregistered brokers give up
@@ -39,12 +40,20 @@ pub fn layout(metadata: &Metadata, emptied: &[i32]) -> Layout {
                     capacity: None,
                 });
             }
+            let is_lost = |id: &i32| {
+                !partition.isr().contains(id)
+                    && metadata.broker(*id).is_some()
+                    && is_replica_lost(metadata, partition, *id)
+            };
+            let lost = replicas.iter().copied().filter(is_lost).collect();
             let pinned = partition.is_reassigning() || partition.leader() == NO_LEADER;
             layout.partitions.push(Partition {
                 topic: name.clone(),
                 partition: partition.id().index,
                 replicas,
                 size: 0,
+                write_rate: 0,
+                lost,
                 pinned,
             });
         }

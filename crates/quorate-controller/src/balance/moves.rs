@@ -20,6 +20,8 @@ pub struct Move {
     pub to: Vec<i32>,
     /// The bytes of one replica, or 0.
     pub size: u64,
+    /// The bytes per second that are written to the partition, or 0.
+    pub(super) writes: u64,
     /// The receivers that somebody else had already throttled. Their entries stay.
     pub(super) listed: Vec<i32>,
 }
@@ -105,7 +107,7 @@ impl Move {
         let (size, listed) = (fields.next()?.parse().ok()?, ids(fields.next()?)?);
         let is_valid =
             !from.is_empty() && !to.is_empty() && size <= MAX_SIZE && fields.next().is_none();
-        is_valid.then_some(Move { id, from, to, size, listed })
+        is_valid.then_some(Move { id, from, to, size, writes: 0, listed })
     }
 }
 

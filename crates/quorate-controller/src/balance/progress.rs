@@ -16,6 +16,18 @@ const MAX_RECEIVED: u32 = 5;
 /// followers use up that rate.
 const MAX_SENT: u32 = 10;
 const MAX_DESCRIBED: usize = 100;
+/// A burst of writes within this time of a move's start is no problem.
+const SETTLING: Duration = Duration::from_secs(20);
+
+/// Whether a new replica catches up in reasonable time, if it has the whole rate.
+pub fn can_finish(writes: u64, rate: u64) -> bool {
+    writes <= rate - rate / 4
+}
+
+/// The number of moves with these writes that share one receiver's rate.
+pub fn concurrency(writes: u64, rate: u64) -> u64 {
+    (rate / 2 / writes.max(1)).clamp(1, MAX_RECEIVED.into())
+}
 
 /// The reason why a move does not advance.
 #[derive(Clone, Copy, PartialEq)]
@@ -25,7 +37,12 @@ pub(super) enum Wait {
     Leader,
     Receiver(i32),
     Isr(i32),
+    /// For earlier moves to free the space that the plan counts on.
     Space(i32),
+    /// For space in a directory, as it is now.
+    Disk(i32),
+    Sizes(i32),
+    Deletion(i32),
     Throttle,
     Election,
 }
@@ -41,6 +58,10 @@ pub(super) struct Progress {
     pub(super) frees_space: bool,
     /// The brokers that moves wait for.
     pub(super) awaited: BTreeSet<i32>,
+    pub(super) absent_receivers: BTreeSet<i32>,
+    /// The receivers at which a move that can catch up waits for its turn.
+    pub(super) queued: BTreeSet<i32>,
+    pub(super) alarm: Option<String>,
     /// The brokers at which an under-replicated partition waits for its turn.
     pub(super) urgent: BTreeSet<i32>,
     /// The bytes that started moves add to each broker, less those that have been deleted there.
@@ -49,6 +70,8 @@ pub(super) struct Progress {
     pub(super) reserved: BTreeMap<i32, i64>,
     received: BTreeMap<i32, u32>,
     sent: BTreeMap<i32, u32>,
+    /// The bytes per second that are written to the partitions that each broker receives.
+    writes: BTreeMap<i32, u64>,
 }
 
 impl Progress {
@@ -60,6 +83,7 @@ impl Progress {
     ) {
         self.received.clear();
         self.sent.clear();
+        self.writes.clear();
         for it in active {
             if let Some(partition) = latest.partition(it.id).filter(|it| it.leader() != NO_LEADER) {
                 self.occupy(latest, it, partition);
@@ -72,14 +96,18 @@ impl Progress {
         let mut sends = false;
         for id in it.receivers().filter(|id| !partition.isr().contains(id)) {
             *self.received.entry(id).or_default() += 1;
+            *self.writes.entry(id).or_default() += it.writes;
             sends |= latest.broker(id).is_some_and(|broker| broker.is_active());
         }
         *self.sent.entry(partition.leader()).or_default() += u32::from(sends);
     }
 
-    /// Whether the sender or a receiver of this move has enough others.
+    /// Whether the sender or a receiver of this move has enough others. Writes may take half of a
+    /// receiver's rate, unless they belong to a single move.
     pub(super) fn is_busy(&self, it: &Move, leader: i32) -> bool {
+        let mut others = it.receivers().filter_map(|id| self.writes.get(&id));
         self.exceeds_limits(it, leader, 1)
+            || others.any(|sum| sum + it.writes > self.status.rate.unsigned_abs() / 2)
     }
 
     /// Whether an admitted move no longer fits, because others have resumed or changed their leader.
@@ -95,10 +123,14 @@ impl Progress {
     }
 
     /// Whether the remaining moves wait for space that nothing will free, as after a skipped move.
-    pub(super) fn lacks_space(&self) -> bool {
+    /// Healing does not wait for a full disk either, because its next plan can use other brokers.
+    pub(super) fn lacks_space(&self, heals: bool) -> bool {
         !self.advances
             && !self.frees_space
-            && matches!(&self.status.waits[..], [only] if only.reason == "space")
+            && !self.status.waits.is_empty()
+            && self.status.waits.iter().all(|it| {
+                it.reason == "space" || (heals && ["disk", "sizes"].contains(&it.reason.as_str()))
+            })
     }
 
     pub(super) fn add_running(&mut self, latest: &Metadata, it: &Move, age: Duration) {
@@ -108,7 +140,15 @@ impl Progress {
             size => size * u64::from(MAX_RECEIVED) / self.status.rate.unsigned_abs().max(1),
         };
         let is_overdue = age.as_secs() > 2 * expected + 300;
-        if is_overdue && self.status.problem.is_empty() {
+        let writes =
+            it.receivers().filter_map(|id| self.writes.get(&id).copied()).max().unwrap_or(0);
+        if age >= SETTLING && !can_finish(writes, self.status.rate.unsigned_abs()) {
+            self.status.problem = format!(
+                "the move of {} cannot catch up with the writes; run `quorate moves rate {}KiB`",
+                partition_name(latest, it.id),
+                writes.div_ceil(512)
+            );
+        } else if is_overdue && self.status.problem.is_empty() {
             self.status.problem = format!(
                 "the move of {} is overdue; its writes may exceed the rate",
                 partition_name(latest, it.id)
@@ -134,12 +174,22 @@ impl Progress {
             }
             Wait::Isr(id) => ("under-replicated", "the lagging replica on broker ", Some(id)),
             Wait::Space(id) => ("space", "free space on broker ", Some(id)),
+            Wait::Disk(id) => ("disk", "free space in a log directory of broker ", Some(id)),
+            Wait::Deletion(id) => {
+                ("deletion", "the deletion of its earlier copy on broker ", Some(id))
+            }
+            Wait::Sizes(id) => (
+                "sizes",
+                "a new plan, or for the controller to read the disks of broker ",
+                Some(id),
+            ),
             Wait::Throttle => {
                 ("throttle", "space in the topic's list of throttled followers", None)
             }
             Wait::Election => ("election", "the election of its preferred leader", None),
         };
         self.awaited.extend(broker);
+        self.absent_receivers.extend(broker.filter(|id| wait == Wait::Receiver(*id)));
         self.awaited.extend(it.from.iter().filter(|_| wait == Wait::Leader));
         if let Some(known) = self.status.waits.iter_mut().find(|it| it.reason == reason) {
             known.count += 1;

@@ -8,6 +8,7 @@ use quorate_wire::Uuid;
 use quorate_wire::metadata::ConfigRecord;
 
 use super::moves::{MAX_SIZE, Move};
+use super::{Memory, Placement};
 
 /// Kafka's limit for the throttled replicas that a broker follows, in bytes per second.
 pub const RATE: &str = "follower.replication.throttled.rate";
@@ -99,6 +100,15 @@ impl State {
     }
 }
 
+/// A receiver whose own choice of directories could fill one. If the controller cannot read its
+/// disks, moves start only within these bounds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Placed {
+    /// The broker epoch that has the planning command's choices, or -1.
+    pub(super) epoch: i64,
+    pub(super) budget: Option<u64>,
+}
+
 /// A plan. A damaged one has the parts that could be read, so that it can be cleaned up.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredPlan {
@@ -114,6 +124,7 @@ pub struct StoredPlan {
     pub(super) rates: Option<(u64, Option<u64>)>,
     /// The bytes that each broker can take, where that is known.
     pub(super) free: BTreeMap<i32, u64>,
+    pub(super) placed: BTreeMap<i32, Placed>,
     positions: BTreeMap<PartitionId, usize>,
 }
 
@@ -140,6 +151,7 @@ impl StoredPlan {
                 from: old.replicas.clone(),
                 to: it.replicas.clone(),
                 size: old.size.min(MAX_SIZE),
+                writes: old.write_rate,
                 listed,
             })
         });
@@ -157,16 +169,46 @@ impl StoredPlan {
         }
     }
 
+    /// Notes that a broker needs a placement, and the broker epoch that has accepted it.
+    pub fn set_placed(&mut self, broker: i32, epoch: Option<i64>, placement: &Placement) {
+        self.placed
+            .insert(broker, Placed { epoch: epoch.unwrap_or(-1), budget: placement.shared_budget });
+    }
+
+    /// Leaves out what a leader of release 0.1.3 cannot read.
+    pub fn downgrade(&mut self) {
+        self.moves.iter_mut().for_each(|it| it.writes = 0);
+        self.free.extend(
+            std::mem::take(&mut self.placed)
+                .into_iter()
+                .filter_map(|(id, it)| Some((id, it.budget?))),
+        );
+    }
+
+    pub(super) fn heals(&self) -> bool {
+        self.kind == "heal"
+    }
+
     /// Returns the records that store and start the plan. It drops the moves that do not fit.
     pub fn store(&mut self, metadata: &Metadata, rate: u64, now_ms: i64) -> Vec<ConfigRecord> {
         let previous = StoredPlan::rate(metadata).map(|it| it.to_string()).unwrap_or_default();
+        // Five moves with fewer writes fit into half of the rate, so most plans keep version 1.
+        let is_busy = |it: &Move| it.writes > rate / 10 && it.receivers().next().is_some();
+        let version = 1 + u8::from(!self.placed.is_empty() || self.moves.iter().any(is_busy));
         let mut text =
-            format!("version=1 id={} kind={} rates={rate}:{previous} ", self.id, self.kind);
+            format!("version={version} id={} kind={} rates={rate}:{previous} ", self.id, self.kind);
         text.extend(self.free.iter().map(|(id, bytes)| format!("free={id}:{bytes} ")));
+        for (id, Placed { epoch, budget }) in &self.placed {
+            text += &format!(
+                "placed={id}:{epoch}:{} ",
+                budget.map(|it| it.to_string()).unwrap_or_default()
+            );
+        }
         self.moves.truncate(MAX_MOVES);
         self.moves.retain(|it| {
             let fits = text.len() < MAX_BYTES;
             text.extend(fits.then(|| format!("move={it} ")));
+            text.extend((fits && is_busy(it)).then(|| format!("writes={} ", it.writes)));
             fits
         });
         text += &format!("crc={}", crc32c::crc32c(text.as_bytes()));
@@ -210,7 +252,7 @@ impl StoredPlan {
         let invalid = body.split_terminator(' ').filter(|word| plan.add(word).is_none()).count();
         plan.damage = if crc.trim_end().parse() != Ok(crc32c::crc32c(body.as_bytes())) {
             Some("a part is missing or changed")
-        } else if !body.starts_with("version=1 ") {
+        } else if !body.starts_with("version=1 ") && !body.starts_with("version=2 ") {
             Some("its version is not known")
         } else {
             (invalid > 0 || plan.rates.is_none()).then_some("it has an invalid entry")
@@ -232,6 +274,18 @@ impl StoredPlan {
             ("free", free) => {
                 let (id, bytes) = free.split_once(':')?;
                 self.free.insert(id.parse().ok()?, bytes.parse().ok()?);
+            }
+            ("placed", placed) => {
+                let [id, epoch, budget] = Vec::from_iter(placed.splitn(3, ':'))[..] else {
+                    return None;
+                };
+                self.placed.insert(
+                    id.parse().ok()?,
+                    Placed { epoch: epoch.parse().ok()?, budget: budget.parse().ok() },
+                );
+            }
+            ("writes", rate) => {
+                self.moves.last_mut()?.writes = rate.parse().ok().filter(|it| *it <= 1 << 40)?
             }
             ("move", text) if self.moves.len() < MAX_MOVES => {
                 let new = Move::parse(text).filter(|it| self.find(it.id).is_none())?;
@@ -287,7 +341,14 @@ impl StoredPlan {
         let default = |key, value| config_record(BROKER_RESOURCE, "", key, value);
         let rate = self.rates.map(|(_, previous)| default(RATE, previous.map(|it| it.to_string())));
         let keys = metadata.configs(BROKER_RESOURCE, "").filter(|(key, _)| is_plan_key(key));
-        rate.into_iter().chain(keys.map(|(key, _)| default(key, None))).collect()
+        let mut memory = Memory::read(metadata);
+        memory.on_removal(self, State::read(metadata));
+        memory
+            .changes(metadata)
+            .into_iter()
+            .chain(rate)
+            .chain(keys.map(|(key, _)| default(key, None)))
+            .collect()
     }
 }
 

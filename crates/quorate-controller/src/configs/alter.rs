@@ -189,7 +189,9 @@ fn authorize<R: Alteration>(
         edits.iter().any(|edit| is_selected(edit.name))
             || (R::REPLACES_ALL && stored.any(|(key, _)| is_selected(key)))
     };
-    if changes(|key| flags::find(key).is_some() || balance::is_plan_key(key)) {
+    if changes(|key| {
+        flags::find(key).is_some() || balance::is_plan_key(key) || key.starts_with("quorate.heal.")
+    }) {
         target.authorize(access, Operation::Alter)?;
     }
     if target.name.is_empty() && turn.requests.authorizer.is_some() && changes(balance::is_plan_key)

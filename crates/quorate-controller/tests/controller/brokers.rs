@@ -5,6 +5,7 @@ mod batches;
 mod cluster;
 mod demotion;
 mod directories;
+mod disks;
 mod early_fencing;
 mod elections;
 mod eligibility;

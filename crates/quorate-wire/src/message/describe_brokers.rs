@@ -79,6 +79,10 @@ pub struct DescribedBroker {
     #[doc(hidden)]
     #[wire(tag = 2)]
     pub is_draining: bool,
+    /// The number of its replicas, or -1 if that is not known.
+    #[doc(hidden)]
+    #[wire(tag = 3, default = -1)]
+    pub replicas: i32,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,

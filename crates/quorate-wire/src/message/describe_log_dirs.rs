@@ -1,11 +1,11 @@
-//! DescribeLogDirs, key 35 (KIP-113), at version 4 (KIP-827). Only brokers serve it.
+//! DescribeLogDirs, key 35 (KIP-113), at versions 4 and 5. Only brokers serve it.
 
 use crate::codec::{UnknownTags, Wire};
 
 /// Requests the sizes of replicas and volumes.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-#[wire(key = 35, versions = 4..=4, flexible = 2..)]
+#[wire(key = 35, versions = 4..=5, flexible = 2..)]
 #[non_exhaustive]
 pub struct DescribeLogDirsRequest {
     /// The partitions to describe, or null for all.
@@ -32,7 +32,7 @@ pub struct DescribableLogDirTopic {
 /// A broker's log directories.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-#[wire(key = 35, versions = 4..=4, flexible = 2..)]
+#[wire(key = 35, versions = 4..=5, flexible = 2..)]
 #[non_exhaustive]
 pub struct DescribeLogDirsResponse {
     /// The delay that a quota has caused.
@@ -61,6 +61,9 @@ pub struct DescribeLogDirsResult {
     pub total_bytes: i64,
     /// The free space on its volume, or -1.
     pub usable_bytes: i64,
+    /// Whether it takes no new replicas (KIP-1066).
+    #[wire(since = 5, ignorable)]
+    pub is_cordoned: bool,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,

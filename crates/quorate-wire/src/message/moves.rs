@@ -33,6 +33,12 @@ pub struct DescribedPlan {
     pub moves: Vec<DescribedMove>,
     /// The reasons why moves wait.
     pub waits: Vec<DescribedWait>,
+    /// Facts that need no action. They can quote errors, so pages without a login leave them out.
+    #[wire(tag = 0)]
+    pub notes: Vec<String>,
+    /// The newest format of plans that the leader executes. It is 0 in release 0.1.3.
+    #[wire(tag = 1)]
+    pub max_version: i8,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,

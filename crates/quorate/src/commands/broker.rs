@@ -193,8 +193,17 @@ fn list(admin: &Admin, is_json: bool, out: &mut dyn Write) -> Result<(), Failure
         });
         return say(out, &object.to_string());
     }
-    let header =
-        ["Id", "State", "Demoted", "Leaderships", "Probed", "LastEarlyFencing", "Critical"];
+    let header = [
+        "Id",
+        "State",
+        "Demoted",
+        "Leaderships",
+        "Probed",
+        "LastEarlyFencing",
+        "Critical",
+        "Draining",
+        "Replicas",
+    ];
     let yes_or_no = |is_set| if is_set { "yes" } else { "no" }.to_owned();
     let mut rows = vec![header.map(str::to_owned)];
     rows.extend(view.brokers.iter().map(|broker| {
@@ -209,6 +218,8 @@ fn list(admin: &Admin, is_json: bool, out: &mut dyn Write) -> Result<(), Failure
             if view.probes_enabled { yes_or_no(broker.is_probed) } else { "off".to_owned() },
             broker.early_fencing.as_ref().map_or("-".to_owned(), fencing_text),
             broker.critical.as_ref().map_or("-".to_owned(), |it| it.count.to_string()),
+            yes_or_no(broker.is_draining),
+            if broker.replicas < 0 { "-".to_owned() } else { broker.replicas.to_string() },
         ]
     }));
     table(&rows, out)
@@ -241,6 +252,7 @@ pub(super) fn as_json(broker: &DescribedBroker) -> Value {
         "state": state(broker),
         "demoted": broker.is_demoted,
         "draining": broker.is_draining,
+        "replicas": u32::try_from(broker.replicas).ok(),
         "leaderships": broker.leaderships,
         "movableLeaderships": broker.movable_leaderships,
         "probed": broker.is_probed,

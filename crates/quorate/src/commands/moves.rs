@@ -1,8 +1,11 @@
 //! `quorate moves`, and the commands that plan moves.
 
 mod cluster;
+mod directories;
 mod elect;
 mod planning;
+mod preview;
+mod scope;
 mod sizes;
 mod status;
 pub(crate) mod tasks;

@@ -67,12 +67,12 @@ fn a_demotion_moves_what_can_move_and_a_promotion_returns_it() {
     assert_eq!(printed("demote 11"), format!("broker 11 is already demoted\n{stays}"));
     assert_eq!(
         printed("list"),
-        "Id  State   Demoted  Leaderships  Probed  LastEarlyFencing  Critical\n\
-         11  active  yes      1            no      -                 1\n\
-         12  active  no       3            no      -                 0\n"
+        "Id  State   Demoted  Leaderships  Probed  LastEarlyFencing  Critical  Draining  Replicas\n\
+         11  active  yes      1            no      -                 1         no        4\n\
+         12  active  no       3            no      -                 0         no        3\n"
     );
     let expected = json!({
-        "id": 11, "state": "active", "demoted": true, "leaderships": 1, "movableLeaderships": 0,
+        "id": 11, "replicas": 4, "state": "active", "demoted": true, "leaderships": 1, "movableLeaderships": 0,
         "probed": false, "earlyFencing": null, "criticalPartitions": 1, "draining": false,
     });
     assert_eq!(object(&cluster, "list")["brokers"][0], expected);

@@ -86,3 +86,67 @@ fn a_plan_is_stored_shown_paused_and_cancelled() {
     crate::broker::create(&cluster, "wide", &[&[11, 12, 13]]);
     assert!(refusal(&run("topic replicas wide --factor 2 --yes")).contains("cordoned broker 13"));
 }
+
+#[test]
+fn a_rebalance_has_a_scope_and_its_preview_shows_the_risks() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("layout").display().to_string();
+    let partitions = (0..12).map(|it| json!({"topic": (["busy", "idle"][it / 6]), "partition": it, "replicas": [1 + it % 2, 2 - it % 2], "size": 10, "writeRate": it % 2 * 4096}));
+    let brokers = [1, 2]
+        .map(|id| json!({"id": id, "state": "active", "rack": id.to_string(), "capacity": 240}));
+    let layout =
+        json!({"version": 1, "brokers": brokers, "partitions": Value::from_iter(partitions)});
+    let run = |layout: &Value, flags: &str| {
+        fs::write(&file, layout.to_string()).unwrap();
+        let output = quorate(
+            ["rebalance", "--layout", &file, "--dry-run"]
+                .into_iter()
+                .chain(flags.split_whitespace()),
+        );
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    let (mut drained, mut negative) = (layout.clone(), layout.clone());
+    drained["brokers"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({"id": 3, "state": "active", "rack": "1"}));
+    (drained["brokers"][1]["state"], negative["partitions"][0]["writeRate"]) =
+        (json!("draining"), json!(-1));
+    for (layout, flags, expected) in [
+        (&layout, "", "nothing to move"),
+        (&layout, "", "50 % -> 50 %"),
+        (&layout, "--traffic", "writes as leader 100 % -> 0 %"),
+        (&layout, "--exclude-topics bsy", "'bsy' matches no topic"),
+        (&drained, "", "will span fewer racks"),
+        (&drained, "--topics b*", "\n6 moves"),
+        (&drained, "--topics * --exclude-topics b*,idle", "nothing to move"),
+        (&drained, "--rate 5KiB", "it needs --rate 8KiB"),
+        (&negative, "", "writeRate"),
+    ] {
+        let printed = run(layout, flags);
+        assert!(printed.contains(expected), "{flags}: {printed}");
+    }
+}
+
+#[test]
+fn mixed_racks_need_an_override_and_an_unreadable_client_file_is_only_a_note() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, _brokers) = one_voter(&dir, "quorate.broker.client.config=/nonexistent/client");
+    let run = |line: &str| {
+        quorate(line.split(' ').chain(["--bootstrap-controller", &cluster.bootstrap()]))
+    };
+    let _third = FakeBroker::start_at(
+        &cluster,
+        13,
+        ("127.0.0.1", quorate_testkit::free_port().unwrap()),
+        Some("a"),
+    )
+    .unwrap();
+    let output = run("rebalance --yes");
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && printed.contains("others have none (11, 12)"), "{printed}");
+    success(&run("rebalance --dry-run"));
+    success(&run("rebalance --yes --allow-mixed-racks"));
+    wait_until("a note", || success(&run("moves")).contains("/nonexistent/client"));
+    assert!(success(&run("doctor")).contains("were not checked for moves"));
+}

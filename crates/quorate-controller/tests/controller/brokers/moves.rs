@@ -34,26 +34,30 @@ pub(crate) fn request(records: &[ConfigRecord]) -> IncrementalAlterConfigsReques
 
 impl Cluster {
     #[track_caller]
-    fn set(&mut self, request: &IncrementalAlterConfigsRequest) {
+    pub(super) fn set(&mut self, request: &IncrementalAlterConfigsRequest) {
         let response = self.call(request).responses.remove(0);
         assert_eq!(response.error_code, 0, "{response:?}");
     }
 
-    fn store(&mut self, targets: &[&[i32]], live: &[i32]) {
+    pub(super) fn store(&mut self, targets: &[&[i32]], live: &[i32]) {
         self.set(&plan(self.latest(), targets, |_| {}));
         self.pass(1, live);
     }
 
-    fn set_state(&mut self, state: State, live: &[i32]) {
+    pub(super) fn set_state(&mut self, state: State, live: &[i32]) {
         self.set(&request(&[state.record()]));
         self.pass(1, live);
     }
 
-    fn moving(&self) -> Vec<i32> {
+    pub(super) fn moving(&self) -> Vec<i32> {
         self.latest()
             .partitions_in(PartitionSet::Reassigning, None)
             .map(|it| it.id().index)
             .collect()
+    }
+
+    pub(super) fn status(&mut self) -> DescribedPlan {
+        crate::describe_brokers::health(self).moves.unwrap()
     }
 
     fn throttled(&self) -> &str {
@@ -67,7 +71,7 @@ impl Cluster {
         )
     }
 
-    fn has_plan(&self) -> bool {
+    pub(super) fn has_plan(&self) -> bool {
         StoredPlan::read(self.latest()).is_some()
     }
 }
@@ -313,6 +317,8 @@ fn healing_counts_from_the_failover_and_replaces_a_plan_that_waits_for_the_dead_
     let new = c.partition(0).adding_replicas[0];
     c.alter(0, &[1, new]);
     c.pass(2, &live);
+    assert!(c.status().notes[0].contains("healing has cancelled plan 0000000000000001 (test)"));
+    c.set(&edits(4, "", &["quorate.heal.displaced!"]));
     assert_eq!(
         (c.partition(0).isr, c.partition(2).replicas, c.all_configs()),
         (vec![1, new], vec![2], before)
@@ -334,10 +340,12 @@ fn restarts_power_cycles_demotions_and_lost_racks_heal_nothing() {
     }
     c.set(&edits(4, "2", &["quorate.demoted=true"]));
     c.pass(200, &[1, 3, 4]);
+    assert!(c.status().problem.contains("broker 2 is not healed: it is demoted"));
     let alone = BrokerRegistrationRequest { rack: Some("b".into()), ..c.registration(2) };
     assert_eq!(c.call(&alone).error_code, 0);
     c.set(&edits(4, "2", &["quorate.demoted!"]));
     c.pass(200, &[1, 3, 4]);
+    assert!(c.status().problem.contains("its rack has no running broker"));
     assert!(
         !c.take_records()
             .iter()
@@ -347,4 +355,102 @@ fn restarts_power_cycles_demotions_and_lost_racks_heal_nothing() {
     c.start(2, true);
     c.pass(80, &[1, 3, 4]);
     assert!(c.has_plan(), "the same broker is healed in a rack with others");
+}
+
+#[test]
+fn a_restored_minimum_reverts_the_moves_that_it_blocks() {
+    let mut c = Cluster::new();
+    c.create(1, vec![partition(&[1], &[1]); 2]);
+    c.store(&[&[1, 2, 3][..]; 2], &ALL);
+    c.alter(1, &[1, 2]);
+    c.set(&edits(2, "t", &["min.insync.replicas=2"]));
+    c.pass(1, &ALL);
+    assert_eq!((c.partition(0).replicas, c.moving(), c.status().skipped), (vec![1], vec![1], 1));
+}
+
+fn store_drain(c: &mut Cluster, id: i32) {
+    c.set(&edits(4, &id.to_string(), &["quorate.draining=true"]));
+    let layout = Layout { repair_only: true, ..layout(c.latest(), &[]) };
+    let plan = quorate_controller::balance::planner::plan(&layout).unwrap();
+    c.set(&request(&StoredPlan::new(c.latest(), &layout, &plan, "drain", 1).store(
+        c.latest(),
+        7777,
+        0,
+    )));
+    c.pass(1, &ALL);
+}
+
+#[test]
+fn healing_displaces_a_drain_which_resumes_unless_an_operator_has_stopped_something() {
+    for stop in ["nothing", "the drain", "the healing"] {
+        let (mut c, live) = (healing(), [1, 3, 4]);
+        store_drain(&mut c, 4);
+        if stop == "the drain" {
+            c.set_state(State::Paused, &ALL);
+        }
+        c.pass(80, &live);
+        assert_eq!((&*c.status().kind, c.moving()), ("heal", vec![0]), "{stop}");
+        c.failover();
+        match stop {
+            "the healing" => c.set_state(State::Cancelled, &live),
+            _ => drop(c.alter(0, &[1, 3])),
+        }
+        c.pass(200, &live);
+        let status = c.status();
+        match stop {
+            "nothing" => {
+                assert_eq!((&*status.kind, status.rate, c.moving()), ("drain", 7777, vec![1]))
+            }
+            _ => assert!(
+                !c.has_plan() && status.problem.contains("broker 4 is draining (replicas: 1)"),
+                "{status:?}"
+            ),
+        }
+    }
+}
+
+#[test]
+fn healing_leaves_a_drain_of_the_dead_broker_and_a_paused_healing_alone() {
+    let mut c = healing();
+    store_drain(&mut c, 4);
+    c.pass(200, &[1, 2, 3]);
+    assert_eq!((&*c.status().kind, c.status().notes), ("drain", vec![]));
+    let mut c = healing();
+    c.pass(80, &[1, 2, 3]);
+    c.set_state(State::Paused, &[1, 2, 3]);
+    c.pass(200, &[1, 2, 3]);
+    assert_eq!(c.status().state, "paused");
+}
+
+#[test]
+fn one_slow_start_is_spared_but_a_crash_loop_is_healed() {
+    for starts in [1, 4] {
+        let (mut c, live) = (healing(), [1, 2, 3]);
+        for _ in 0..starts {
+            c.pass(12, &live);
+            let request = c.registration(4);
+            assert_eq!(c.call(&request).error_code, 0);
+            for _ in 0..80 / starts {
+                c.fence(4);
+                c.pass(1, &live);
+            }
+        }
+        assert_eq!(c.has_plan(), starts > 1);
+    }
+}
+
+#[test]
+fn healing_drops_the_pending_moves_of_a_broker_that_is_in_sync_again() {
+    let mut c =
+        Cluster::with(33, true, |it| _ = it.set("quorate.broker.heal.after.ms", "5000").unwrap());
+    c.create(1, vec![partition(&[1, 2, 3], &[1, 2, 3]); 12]);
+    c.pass(20, &[1, 2, 4]);
+    c.start(3, false);
+    (0..12).for_each(|it| drop(c.alter(it, &[1, 2, 3])));
+    c.moving().into_iter().for_each(|it| drop(c.alter(it, &[1, 2, 3, 4])));
+    c.pass(50, &ALL);
+    assert_eq!(
+        ((0..12).filter(|it| c.partition(*it).replicas.contains(&3)).count(), c.has_plan()),
+        (7, false)
+    );
 }

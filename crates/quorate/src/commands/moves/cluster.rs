@@ -8,7 +8,7 @@ use quorate_core::message::ErrorCode;
 use quorate_metadata::Metadata;
 use quorate_offline::electing::name;
 use quorate_offline::replay::quorum::Mirror;
-use quorate_server::balance::{Stage, State, StoredPlan};
+use quorate_server::balance::{Memory, Stage, State, StoredPlan};
 use quorate_wire::message::{
     AlterPartitionReassignmentsRequest, DescribedPlan, ElectLeadersRequest, ElectLeadersTopic,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResource, IncrementalAlterableConfig,
@@ -109,9 +109,16 @@ impl Cluster {
         check(block_on(once.send_to_controller(&request))?.error_code, None)
     }
 
-    /// Cancels the plan, if there is one, and waits until it is gone.
+    /// Cancels the plan, if there is one, and waits until it is gone. No interrupted drain resumes.
     pub(super) fn cancel(&mut self) -> Result<Option<Outcome>, Failure> {
-        let Some(plan) = self.plan()? else { return Ok(None) };
+        let metadata = self.metadata()?;
+        let (plan, mut memory) = (StoredPlan::read(&metadata), Memory::read(&metadata));
+        (memory.resume, memory.displaced) = (None, Vec::new());
+        let changes = memory.changes(&metadata);
+        if !changes.is_empty() {
+            self.alter(&changes, false)?;
+        }
+        let Some(plan) = plan else { return Ok(None) };
         let (requested, started) =
             (self.alter(&[State::Cancelled.record()], false), Instant::now());
         if self.plan()?.is_some() {

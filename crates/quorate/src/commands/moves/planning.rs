@@ -1,37 +1,39 @@
 //! Plans moves, shows their effect, asks, and stores them.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::{Read as _, Write};
 use std::path::{Path, PathBuf};
 
-use quorate_admin::format_age;
 use quorate_metadata::{BROKER_RESOURCE, Metadata};
-use quorate_offline::planning::Task;
-use quorate_server::balance::planner::{self, BrokerState, Layout, MAX_LAYOUT_BYTES, Plan};
-use quorate_server::balance::{DEFAULT_RATE, DRAINING, StoredPlan, config_record};
+use quorate_offline::planning::{Task, risks};
+use quorate_server::balance::planner::{Layout, MAX_LAYOUT_BYTES, Plan};
+use quorate_server::balance::{
+    DEFAULT_RATE, DRAINING, Placements, Sizes, StoredPlan, arrivals, config_record,
+};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
+use super::scope::Scope;
+use super::sizes::Survey;
 use super::{Flags, now_ms, parse_rate, status};
 use crate::client::Controllers;
 use crate::commands::broker::warn;
 use crate::failure::Failure;
-use crate::terminal::{confirm, note, say, table};
-use crate::units::{bytes, count};
+use crate::terminal::{confirm, note, say};
+use crate::units::count;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Options {
     /// Show the plan, and change nothing. It also works against Java controllers.
     #[arg(long, conflicts_with = "wait")]
-    dry_run: bool,
+    pub(super) dry_run: bool,
     /// Write the plan to this file, for kafka-reassign-partitions.sh.
     #[arg(long, value_name = "FILE", requires = "dry_run")]
     output: Option<PathBuf>,
     /// Bytes per second for each receiving broker, such as 52428800 or 50MiB.
     #[arg(long, value_name = "BYTES", default_value_t = DEFAULT_RATE, value_parser = parse_rate)]
-    rate: u64,
+    pub(super) rate: u64,
     /// The min.insync.replicas in the brokers' files, for topics without a dynamic value.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     min_isr: Option<u16>,
@@ -39,7 +41,7 @@ pub(super) struct Options {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    flags: Flags,
+    pub(super) flags: Flags,
 }
 
 impl Options {
@@ -47,6 +49,7 @@ impl Options {
         &self,
         file: &Path,
         repair_only: bool,
+        scope: &Scope,
         out: &mut dyn Write,
     ) -> Result<(), Failure> {
         let failed =
@@ -67,7 +70,8 @@ impl Options {
         }
         let mut layout = Layout::from_json(&text).map_err(|error| failed(&error))?;
         layout.repair_only |= repair_only;
-        let (_, report) = self.plan(&layout, Vec::new(), out)?;
+        scope.apply(&mut layout)?;
+        let (.., report) = self.plan(&layout, &Sizes::default(), Vec::new(), out)?;
         self.finish(&report, out)
     }
 
@@ -75,25 +79,38 @@ impl Options {
         &self,
         controllers: &Controllers,
         task: Task<'_>,
+        scope: &Scope,
         out: &mut dyn Write,
     ) -> Result<(), Failure> {
         let mut cluster = Cluster::connect(controllers, self.flags.timeout)?;
-        if !self.dry_run {
-            check_idle(&cluster)?;
-        }
+        let is_old = !self.dry_run && check_idle(&cluster)?;
         let metadata = cluster.metadata()?;
         let (mut layout, mut warnings) = task.layout(&metadata, self.min_isr.map(usize::from))?;
-        match self.flags.brokers.are_given() {
-            true => self.flags.brokers.read(&metadata)?.apply(&mut layout, &mut warnings),
-            false => warnings.push(
+        scope.apply(&mut layout)?;
+        let negligible = (!scope.traffic).then_some(self.rate / 1000);
+        let survey = self
+            .flags
+            .brokers
+            .are_given()
+            .then(|| self.flags.brokers.measure(&metadata, negligible))
+            .transpose()?;
+        let sizes = survey.as_ref().map(|it| it.sizes.clone()).unwrap_or_default();
+        sizes.apply(&mut layout);
+        if survey.is_none() {
+            warnings.push(
                 "planning by counts, without sizes or free space; --bootstrap-server reads them"
                     .to_owned(),
-            ),
+            );
+        } else if is_old {
+            warnings.push(
+                "the leader has release 0.1.3, and watches neither disks nor writes".to_owned(),
+            );
         }
-        let (plan, mut report) = self.plan(&layout, warnings, out)?;
+        let (plan, placements, mut report) = self.plan(&layout, &sizes, warnings, out)?;
         if self.dry_run {
             return self.finish(&report, out);
         }
+        self.check(task, scope, &layout, &plan)?;
 
         let drained = metadata.brokers().map(|it| it.id()).filter(|id| task.drained().contains(id));
         let mark = |id: i32| {
@@ -120,6 +137,10 @@ impl Options {
             self.confirm()?;
         }
         if !plan.moves.is_empty() {
+            survey.iter().try_for_each(|it| place(it, &metadata, &placements, &mut stored))?;
+            if is_old {
+                stored.downgrade();
+            }
             records.extend(stored.store(&cluster.metadata()?, self.rate, now_ms()));
             report["planId"] = json!(stored.id);
         }
@@ -149,11 +170,11 @@ impl Options {
         check_reached(task, &cluster.metadata()?)
     }
 
-    fn finish(&self, report: &Value, out: &mut dyn Write) -> Result<(), Failure> {
+    pub(super) fn finish(&self, report: &Value, out: &mut dyn Write) -> Result<(), Failure> {
         if self.flags.json { say(out, &report.to_string()) } else { Ok(()) }
     }
 
-    fn confirm(&self) -> Result<(), Failure> {
+    pub(super) fn confirm(&self) -> Result<(), Failure> {
         if self.yes || (!self.flags.json && confirm()) {
             return Ok(());
         }
@@ -165,113 +186,85 @@ impl Options {
     fn plan(
         &self,
         layout: &Layout,
+        sizes: &Sizes,
         mut warnings: Vec<String>,
         out: &mut dyn Write,
-    ) -> Result<(Plan, Value), Failure> {
+    ) -> Result<(Plan, Placements, Value), Failure> {
+        warnings.extend(risks::mixed_racks(layout));
         warn(&warnings);
         if layout.partitions.len() > 10_000 {
             note(&format!("planning for {} partitions", layout.partitions.len()));
         }
-        let plan = planner::plan(layout).map_err(|error| Failure::new(error.to_string()))?;
-        if let Some(first) = plan.unavailable.first().map(|index| &layout.partitions[*index]) {
-            let all = count(plan.unavailable.len() as u64, "partition");
-            warnings.push(format!(
-                "{all} with only dead replicas cannot move, such as {}-{}",
-                first.topic, first.partition
-            ));
-            warn(&warnings[warnings.len() - 1..]);
-        }
+        let ((plan, placements), shown) =
+            (sizes.plan(layout).map_err(Failure::new)?, warnings.len());
+        warnings.extend(
+            risks::warnings(layout, &plan, &placements).chain(self.too_busy(layout, &plan)),
+        );
         if let Some(file) = &self.output {
             fs::write(file, plan.to_kafka_json(layout)).map_err(|error| {
                 Failure::new(format!("cannot write {}: {error}", file.display()))
             })?;
+            warnings.extend(placements.keys().map(|id| {
+                format!(
+                    "with Kafka's tool, broker {id} chooses the log directories, and can fill one"
+                )
+            }));
         }
+        warn(&warnings[shown..]);
+        let report = self.preview(layout, &plan, &warnings, out)?;
+        Ok((plan, placements, report))
+    }
 
-        let (mut received, mut copies) = (BTreeMap::<i32, u64>::new(), 0);
-        for it in &plan.moves {
-            let old = &layout.partitions[it.index];
-            for id in it.replicas.iter().filter(|id| !old.replicas.contains(id)) {
-                *received.entry(*id).or_default() += old.size;
-                copies += 1;
+    fn too_busy(&self, layout: &Layout, plan: &Plan) -> Option<String> {
+        let copied = arrivals(layout, plan).into_values().flatten();
+        risks::too_busy(copied.map(|it| (&*it.topic, it.partition, it.write_rate)), self.rate)
+    }
+
+    /// Refuses a plan that would not end, or that a missing rack has distorted.
+    fn check(
+        &self,
+        task: Task<'_>,
+        scope: &Scope,
+        layout: &Layout,
+        plan: &Plan,
+    ) -> Result<(), Failure> {
+        let needs_racks =
+            matches!(task, Task::Rebalance) && !scope.allow_mixed_racks && !plan.moves.is_empty();
+        if let Some(mix) = risks::mixed_racks(layout).filter(|_| needs_racks) {
+            return Err(Failure::new(mix)
+                .next("set broker.rack on all brokers, or pass --allow-mixed-racks"));
+        }
+        match self.too_busy(layout, plan).filter(|_| !matches!(task, Task::Repair)) {
+            Some(reason) => {
+                Err(Failure::new(reason)
+                    .next("nothing was changed; repeat the command with that rate"))
             }
+            None => Ok(()),
         }
-        let has_sizes =
-            self.flags.brokers.are_given() || layout.partitions.iter().any(|it| it.size > 0);
-        let copied: u64 = received.values().sum();
-        let seconds = received.values().max().map_or(0, |most| most.div_ceil(self.rate));
-        let result = plan.apply(layout);
-        let (loads, [old, new]) =
-            ([layout.loads(), result.loads()], [layout.spread(), result.spread()]);
-        let mut rows =
-            vec![["Broker", "Rack", "State", "Replicas", "Leaders", "Size"].map(str::to_owned)];
-        let brokers = Value::from_iter(layout.brokers.iter().map(|it| {
-            let [before, after] = loads.each_ref().map(|all| all.get(&it.id).copied().unwrap_or_default());
-            let state = match it.state {
-                BrokerState::Active => "active",
-                BrokerState::Held => "held",
-                BrokerState::Draining => "draining",
-                BrokerState::Dead => "dead",
-            };
-            rows.push([
-                it.id.to_string(),
-                it.rack.clone().unwrap_or("-".to_owned()),
-                state.to_owned(),
-                format!("{} -> {}", before.replicas, after.replicas),
-                format!("{} -> {}", before.leaders, after.leaders),
-                if has_sizes { format!("{} -> {}", bytes(before.bytes), bytes(after.bytes)) } else { "-".to_owned() },
-            ]);
-            json!({ "id": it.id, "rack": it.rack, "state": state, "capacity": it.capacity, "before": before, "after": after })
-        }));
-        if !self.flags.json {
-            table(&rows, out)?;
-            let spreads = [
-                ("replicas", old.replicas, new.replicas),
-                ("leaders", old.leaders, new.leaders),
-                ("bytes", old.bytes, new.bytes),
-            ];
-            let spreads =
-                spreads.map(|(name, old, new)| format!("{name} {old:.0} % -> {new:.0} %"));
-            say(
-                out,
-                &format!("largest imbalance: {}", spreads[..2 + usize::from(has_sizes)].join(", ")),
-            )?;
-            let moves = format!(
-                "{}, {}",
-                count(plan.moves.len() as u64, "move"),
-                count(copies, "new replica")
-            );
-            let time =
-                format_age(i64::try_from(seconds.max(10)).unwrap_or(i64::MAX).saturating_mul(1000));
-            let rate = format!("at {}/s for each receiving broker", bytes(self.rate));
-            say(
-                out,
-                &match (plan.moves.is_empty(), has_sizes) {
-                    (true, _) => "nothing to move".to_owned(),
-                    (_, true) => format!("{moves}, {} to copy: about {time} {rate}", bytes(copied)),
-                    (_, false) => format!("{moves} of unknown size, {rate}"),
-                },
-            )?;
-        }
-        let report = json!({
-            "brokers": brokers,
-            "imbalance": { "before": old, "after": new },
-            "moves": plan.moves.len(),
-            "newReplicas": copies,
-            "bytes": has_sizes.then_some(copied),
-            "expectedSeconds": has_sizes.then_some(seconds),
-            "rate": self.rate,
-            "warnings": warnings,
-            "planId": null,
-            "storedMoves": 0,
-            "ended": null,
-        });
-        Ok((plan, report))
     }
 }
 
-fn check_idle(cluster: &Cluster) -> Result<(), Failure> {
+/// Tells the receivers their directories, in case the controller cannot.
+fn place(
+    survey: &Survey,
+    metadata: &Metadata,
+    placements: &Placements,
+    stored: &mut StoredPlan,
+) -> Result<(), Failure> {
+    for (&id, placement) in placements {
+        if let Some(code) = survey.assign(id, &placement.choices)? {
+            return Err(Failure::new(format!("broker {id} refuses the choice of its log directories with {code}, and its own choice could fill one"))
+                .next("the principal of --broker-config needs ALTER on the cluster"));
+        }
+        stored.set_placed(id, metadata.broker(id).map(|it| it.epoch()), placement);
+    }
+    Ok(())
+}
+
+/// Returns whether the leader has release 0.1.3.
+fn check_idle(cluster: &Cluster) -> Result<bool, Failure> {
     match cluster.progress()? {
-        Some(plan) if plan.state.is_empty() => Ok(()),
+        Some(plan) if plan.state.is_empty() => Ok(plan.max_version < 2),
         Some(plan) => Err(Failure::new(format!("another plan ({}) is {}", plan.kind, plan.state))
             .next("wait for it with `quorate moves --wait`, or run `quorate moves cancel`")),
         None => Err(Failure::new(

@@ -2,16 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::Instant;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use quorate_admin::log_dirs::{self, Disks};
-use quorate_admin::{Connector, Endpoint, block_on};
+use quorate_admin::{Connection, Connector, Endpoint, block_on, log_dirs};
+use quorate_core::message::ErrorCode;
 use quorate_metadata::Metadata;
-use quorate_server::balance::planner::Layout;
+use quorate_server::balance::{Disks, Name, Sizes};
 
 use crate::client;
 use crate::failure::Failure;
 use crate::terminal::note;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+const SAMPLES: u32 = 6;
+const SAMPLE_PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Brokers {
@@ -23,8 +28,13 @@ pub(super) struct Brokers {
     broker_config: Option<PathBuf>,
 }
 
-/// The disks of the unfenced brokers, by id.
-pub(super) struct Sizes(BTreeMap<i32, Disks>);
+/// The disks of the unfenced brokers.
+pub(super) struct Survey {
+    pub(super) sizes: Sizes,
+    connector: Connector,
+    /// The address of each broker, and the time of its last response.
+    brokers: BTreeMap<i32, (Endpoint, Instant)>,
+}
 
 impl Brokers {
     pub(super) fn are_given(&self) -> bool {
@@ -58,52 +68,83 @@ impl Brokers {
         Ok((connector, brokers))
     }
 
-    pub(super) fn read(&self, metadata: &Metadata) -> Result<Sizes, Failure> {
-        let failed = |error: quorate_admin::Error| {
-            Failure::new(format!("cannot read the sizes: {}", error.message())).next(
-                "check --bootstrap-server and --broker-config, whose principal needs DESCRIBE on \
-                 the cluster, or leave both out",
-            )
-        };
-        let (connector, brokers) = self.find(metadata, failed)?;
-        let (mut sizes, mut reported) = (BTreeMap::new(), Instant::now());
-        for (id, at) in &brokers {
-            sizes.insert(*id, block_on(log_dirs::disks(&connector, at)).map_err(failed)?);
-            if reported.elapsed().as_secs() > 1 {
-                reported = Instant::now();
-                note(&format!("read the sizes of {} of {} brokers", sizes.len(), brokers.len()));
+    /// Connects to the unfenced brokers, and reads their disks once.
+    pub(super) fn read(&self, metadata: &Metadata) -> Result<Survey, Failure> {
+        let (connector, brokers) = self.find(metadata, unreadable)?;
+        let brokers = brokers.into_iter().map(|(id, at)| (id, (at, Instant::now()))).collect();
+        let mut survey = Survey { sizes: Sizes::default(), connector, brokers };
+        survey.refresh_all().map(|()| survey)
+    }
+
+    /// Also measures the write rates. It ends early if no partition has more than `negligible`.
+    pub(super) fn measure(
+        &self,
+        metadata: &Metadata,
+        negligible: Option<u64>,
+    ) -> Result<Survey, Failure> {
+        let mut survey = self.read(metadata)?;
+        for round in 0..SAMPLES {
+            if round == 1 {
+                note(&format!(
+                    "measuring the write rates for {} s",
+                    (SAMPLE_PAUSE * (SAMPLES - 1)).as_secs()
+                ));
+            }
+            std::thread::sleep(SAMPLE_PAUSE);
+            survey.refresh_all()?;
+            let mut replicas = survey
+                .sizes
+                .0
+                .values()
+                .flat_map(|it| it.replicas.values())
+                .flat_map(BTreeMap::values);
+            if negligible.is_some_and(|most| replicas.all(|it| it.write_rate() <= most)) {
+                break;
             }
         }
-        Ok(Sizes(sizes))
+        Ok(survey)
     }
 }
 
-impl Sizes {
-    pub(super) fn of(&self, broker: i32, topic: &str, partition: i32) -> u64 {
-        self.0
-            .get(&broker)
-            .and_then(|it| it.sizes.get(topic)?.get(&partition).copied())
-            .unwrap_or(0)
+fn unreadable(error: quorate_admin::Error) -> Failure {
+    Failure::new(format!("cannot read the sizes: {}", error.message())).next(
+        "check that the broker runs, and check --bootstrap-server and --broker-config, whose \
+         principal needs DESCRIBE on the cluster",
+    )
+}
+
+impl Survey {
+    pub(super) fn refresh_all(&mut self) -> Result<(), Failure> {
+        let (ids, mut reported) = (Vec::from_iter(self.brokers.keys().copied()), Instant::now());
+        for (done, id) in (1..).zip(&ids) {
+            self.refresh(*id).map_err(unreadable)?;
+            if reported.elapsed().as_secs() > 1 {
+                reported = Instant::now();
+                note(&format!("read the sizes of {done} of {} brokers", ids.len()));
+            }
+        }
+        Ok(())
     }
 
-    /// Adds sizes and capacities to a layout. A capacity leaves out the files of other programs.
-    pub(super) fn apply(&self, layout: &mut Layout, warnings: &mut Vec<String>) {
-        for it in &mut layout.partitions {
-            it.size = it
-                .replicas
-                .iter()
-                .map(|id| self.of(*id, &it.topic, it.partition))
-                .max()
-                .unwrap_or(0);
-        }
-        for broker in &mut layout.brokers {
-            let Some(disks) = self.0.get(&broker.id) else { continue };
-            let sizes = disks.sizes.values().flat_map(BTreeMap::values).copied();
-            broker.capacity = disks.free.map(|free| sizes.fold(free, u64::saturating_add));
-        }
-        if self.0.values().any(|it| it.directories > 1) {
-            warnings.push("the capacity of a broker with several log directories is their sum, and the broker \
-                 chooses the directory; one disk can fill before the others".to_owned());
-        }
+    async fn connect(&self, id: i32) -> quorate_admin::Result<Connection> {
+        Connection::open_with(&self.connector, &self.brokers[&id].0, TIMEOUT).await
+    }
+
+    pub(super) fn refresh(&mut self, id: i32) -> quorate_admin::Result<Arc<Disks>> {
+        let response = block_on(async { log_dirs::describe(&mut self.connect(id).await?).await })?;
+        let previous = self.sizes.0.get(&id).map(|it| (&**it, self.brokers[&id].1.elapsed()));
+        let disks = Arc::new(Disks::new(response, previous));
+        self.brokers.entry(id).and_modify(|it| it.1 = Instant::now());
+        self.sizes.0.insert(id, disks.clone());
+        Ok(disks)
+    }
+
+    /// Chooses directories on a broker, and returns its refusal, if any.
+    pub(super) fn assign(
+        &self,
+        id: i32,
+        choices: &[(Name, String)],
+    ) -> quorate_admin::Result<Option<ErrorCode>> {
+        block_on(async { log_dirs::assign(&mut self.connect(id).await?, choices).await })
     }
 }

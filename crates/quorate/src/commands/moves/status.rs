@@ -50,7 +50,7 @@ impl Outcome {
                 "{left} of {} moves were cancelled or skipped",
                 self.total
             ))
-            .next("the controller's audit log has the reasons; plan again to see what is left")),
+            .next("`quorate moves` and the audit log have the reasons; plan again to see what is left")),
         }
     }
 }
@@ -58,7 +58,7 @@ impl Outcome {
 /// Under a leader that does not execute plans, this derives what it can from the metadata.
 fn describe(cluster: &mut Cluster) -> Result<Option<DescribedPlan>, Failure> {
     if let Some(status) = cluster.progress()? {
-        return Ok(Some(status).filter(|it| !it.state.is_empty()));
+        return Ok(Some(status));
     }
     let metadata = cluster.metadata()?;
     let Some(plan) = StoredPlan::read(&metadata) else { return Ok(None) };
@@ -81,13 +81,25 @@ pub(super) fn print(
     if flags.brokers.are_given() && plan.as_ref().is_some_and(|it| !it.moves.is_empty()) {
         (plan, gaps) = describe_with_gaps(cluster, flags)?;
     }
-    let Some(plan) = plan else { return print_end(None, flags.json, out) };
+    let mut plan = plan.unwrap_or_default();
+    if plan.state.is_empty() {
+        plan.notes.extend(Some(plan.problem).filter(|it| !it.is_empty()));
+        return match flags.json {
+            true => {
+                say(out, &json!({ "plan": null, "ended": null, "notes": plan.notes }).to_string())
+            }
+            false => print_end(None, false, out).and_then(|()| print_notes(&plan.notes, out)),
+        };
+    }
     if flags.json {
         let mut object = plan_as_json(&plan);
         for (index, [before, now]) in gaps.into_iter().enumerate() {
             object["moves"][index]["gap"] = json!({ "bytes": now, "shrinks": now < before });
         }
-        return say(out, &json!({ "plan": object, "ended": null }).to_string());
+        return say(
+            out,
+            &json!({ "plan": object, "ended": null, "notes": plan.notes }).to_string(),
+        );
     }
     let rate = bytes(plan.rate.unsigned_abs());
     say(
@@ -101,6 +113,7 @@ pub(super) fn print(
     if !plan.problem.is_empty() {
         say(out, &format!("problem: {}", plan.problem))?;
     }
+    print_notes(&plan.notes, out)?;
     plan.waits
         .iter()
         .try_for_each(|it| say(out, &format!("{} waiting: {}", it.count, it.example)))?;
@@ -124,6 +137,10 @@ pub(super) fn print(
     if plan.moves.is_empty() { Ok(()) } else { table(&rows, out) }
 }
 
+fn print_notes(notes: &[String], out: &mut dyn Write) -> Result<(), Failure> {
+    notes.iter().try_for_each(|it| say(out, &format!("note: {it}")))
+}
+
 /// Measures twice how many bytes the new replicas of each move lack. Returns the plan as it is
 /// afterwards.
 fn describe_with_gaps(
@@ -131,14 +148,17 @@ fn describe_with_gaps(
     flags: &Flags,
 ) -> Result<(Option<DescribedPlan>, Vec<[u64; 2]>), Failure> {
     let metadata = cluster.metadata()?;
-    let first = flags.brokers.read(&metadata)?;
+    let mut survey = flags.brokers.read(&metadata)?;
+    let first = survey.sizes.clone();
     note(&format!("measuring for {} s", SAMPLE_INTERVAL.as_secs()));
     sleep(SAMPLE_INTERVAL);
-    let samples = [first, flags.brokers.read(&metadata)?];
+    survey.refresh_all()?;
+    let samples = [first, survey.sizes];
     let plan = describe(cluster)?;
     let gaps = plan.iter().flat_map(|it| &it.moves).map(|it| {
         samples.each_ref().map(|sizes| {
-            let size = |id: &i32| sizes.of(*id, &it.topic, it.partition);
+            let size =
+                |id: &i32| sizes.largest(&[*id], &it.topic, it.partition).map_or(0, |it| it.size);
             let new = it.to.iter().filter(|id| !it.from.contains(id)).map(size).min();
             it.from.iter().map(size).max().unwrap_or(0).saturating_sub(new.unwrap_or(u64::MAX))
         })
@@ -175,7 +195,9 @@ pub(super) fn follow(cluster: &mut Cluster, plan: &StoredPlan) -> Result<Outcome
     // Each request makes the controller count all partitions.
     let pause =
         POLL_INTERVAL.max(Duration::from_micros(20 * cluster.metadata()?.partition_count() as u64));
-    while let Some(status) = describe(cluster)?.filter(|it| it.id == plan.id) {
+    while let Some(status) =
+        describe(cluster)?.filter(|it| it.id == plan.id && !it.state.is_empty())
+    {
         if status.state == "paused" {
             let reason = if status.problem.is_empty() {
                 "an operator has paused it"

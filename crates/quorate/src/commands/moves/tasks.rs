@@ -10,6 +10,7 @@ use quorate_server::balance::{DRAINING, config_record};
 use serde_json::json;
 
 use super::planning::Options;
+use super::scope::Scope;
 use crate::client::Controllers;
 use crate::failure::Failure;
 use crate::terminal::say;
@@ -21,13 +22,20 @@ Examples:
   quorate rebalance --layout layout.json --dry-run --output plan.json
 
 It shows the plan, asks, and stores it for the controller to execute. It balances counts and bytes,
-not traffic.
+and with --traffic, the writes that each broker leads.
 
 Exit codes: 0 the plan is stored, or nothing has to move; 1 the command failed (see stderr).")]
 pub(crate) struct Rebalance {
-    /// Change only partitions that are unevenly spread over racks, or on a draining broker.
+    /// Change only partitions that are unevenly spread over racks, on a draining broker, or in a
+    /// failed directory.
     #[arg(long)]
     repair_only: bool,
+    /// Even out the log directories within each broker instead, and empty cordoned ones. The command
+    /// runs until that is done.
+    #[arg(long, requires = "bootstrap_server", conflicts_with_all = ["repair_only", "traffic", "layout", "output"])]
+    disks: bool,
+    #[command(flatten)]
+    scope: Scope,
     /// Plan for the brokers and partitions in this JSON file, without a cluster.
     #[arg(long, value_name = "FILE", requires = "dry_run", conflicts_with_all = ["bootstrap_controller", "bootstrap_server", "min_isr"])]
     layout: Option<PathBuf>,
@@ -40,9 +48,17 @@ pub(crate) struct Rebalance {
 impl Rebalance {
     pub(crate) fn run(&self, out: &mut dyn Write) -> Result<(), Failure> {
         match &self.layout {
-            Some(file) => self.options.plan_file(file, self.repair_only, out),
-            None if self.repair_only => self.options.run(&self.controllers, Task::Repair, out),
-            None => self.options.run(&self.controllers, Task::Rebalance, out),
+            Some(file) => self.options.plan_file(file, self.repair_only, &self.scope, out),
+            None if self.disks => {
+                self.options.even_out_directories(&self.controllers, &self.scope, out)
+            }
+            None if self.scope.traffic && !self.options.flags.brokers.are_given() => {
+                Err(Failure::new("--traffic needs the write rates").next("pass --bootstrap-server"))
+            }
+            None if self.repair_only => {
+                self.options.run(&self.controllers, Task::Repair, &self.scope, out)
+            }
+            None => self.options.run(&self.controllers, Task::Rebalance, &self.scope, out),
         }
     }
 }
@@ -70,7 +86,7 @@ impl Drain {
         controllers: &Controllers,
         out: &mut dyn Write,
     ) -> Result<(), Failure> {
-        self.options.run(controllers, Task::Drain(&self.ids), out)
+        self.options.run(controllers, Task::Drain(&self.ids), &Scope::default(), out)
     }
 }
 
@@ -128,9 +144,12 @@ impl Topic {
     pub(crate) fn run(&self, out: &mut dyn Write) -> Result<(), Failure> {
         match &self.command {
             TopicCommand::Elect(elect) => elect.run(&self.controllers, out),
-            TopicCommand::Replicas { topics, factor, options } => {
-                options.run(&self.controllers, Task::Factor(topics, usize::from(*factor)), out)
-            }
+            TopicCommand::Replicas { topics, factor, options } => options.run(
+                &self.controllers,
+                Task::Factor(topics, usize::from(*factor)),
+                &Scope::default(),
+                out,
+            ),
         }
     }
 }

@@ -1,0 +1,136 @@
+//! The planning of healing, which runs on another thread.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_balance::{BrokerState, Layout, Partition};
+use quorate_metadata::{Metadata, NO_LEADER, PartitionId, TOPIC_RESOURCE};
+
+use super::memory::Drain;
+use crate::balance::{Sizes, Stage, StoredPlan, layout};
+use crate::configs::schema::MIN_INSYNC_REPLICAS;
+
+const NO_SIZES: &str =
+    "the controller cannot read the sizes of all brokers; see quorate.broker.client.config";
+
+pub(super) type Outcome = Result<StoredPlan, String>;
+
+pub(super) struct Job {
+    pub(super) metadata: Metadata,
+    pub(super) sizes: Sizes,
+    /// The brokers that no longer report their sizes. They receive nothing.
+    pub(super) silent: Vec<i32>,
+    /// Whether some broker's sizes were never readable.
+    pub(super) lacks_sizes: bool,
+    pub(super) default_min_isr: usize,
+    pub(super) id: u64,
+}
+
+impl Job {
+    /// Plans as if the stored plan were cancelled. With `trusts_plan`, it leaves out the partitions
+    /// that this plan repairs.
+    pub(super) fn heal(&self, brokers: &BTreeSet<i32>, trusts_plan: bool) -> Outcome {
+        let metadata = &self.metadata;
+        let is_fenced = |id: &i32| metadata.broker(*id).is_none_or(|it| it.is_fenced());
+        let dead = Vec::from_iter(brokers.iter().copied().filter(is_fenced));
+        if dead.is_empty() && self.lacks_sizes {
+            return Err(format!("a failed directory may be a full one, and {NO_SIZES}"));
+        }
+        let stored = StoredPlan::read(metadata).unwrap_or_default();
+        let mut layout = self.layout(&dead, |it| {
+            it.lost.retain(|id| brokers.contains(id) && !self.lacks_sizes);
+            let planned = metadata
+                .topic_by_name(&it.topic)
+                .and_then(|topic| stored.find(PartitionId::new(topic.id(), it.partition)));
+            let is_gone = |id: &i32| dead.contains(id) || it.lost.contains(id);
+            if let Some(planned) = planned
+                && let now @ Some(partition) = metadata.partition(planned.id)
+                && matches!(planned.stage(now), Stage::Pending | Stage::Running)
+            {
+                it.pinned = partition.leader() == NO_LEADER
+                    || (trusts_plan && !planned.to.iter().any(is_gone))
+                    || (partition.is_reassigning() && !planned.can_revert(partition));
+                it.replicas.clone_from(&planned.from);
+            }
+            it.replicas.iter().any(is_gone)
+        });
+        let whole = self.plan(&layout, "heal");
+        let (mut outcome, mut open) = (
+            whole.clone(),
+            Vec::from_iter(
+                (0..layout.partitions.len()).filter(|it| !layout.partitions[*it].pinned),
+            ),
+        );
+        // If not all partitions fit, the smaller ones may. Later attempts continue with the rest.
+        open.sort_by_key(|it| layout.partitions[*it].size);
+        while open.len() > 1 && outcome.as_ref().is_err_and(|it| it.starts_with("too little space"))
+        {
+            open.drain(open.len() / 2..).for_each(|it| layout.partitions[it].pinned = true);
+            outcome = self.plan(&layout, "heal");
+        }
+        outcome.or(whole)
+    }
+
+    pub(super) fn drain(&self, drain: &Drain) -> Outcome {
+        if drain.had_sizes && self.lacks_sizes {
+            return Err(format!("it was planned with sizes, and {NO_SIZES}"));
+        }
+        let layout = self.layout(&[], |it| {
+            it.lost.retain(|id| drain.brokers.contains(id));
+            it.replicas.iter().any(|id| drain.brokers.contains(id))
+        });
+        self.plan(&layout, "drain")
+    }
+
+    /// Also pins the selected partitions that lack a broker, or are below their minimum ISR.
+    fn layout(&self, dead: &[i32], select: impl Fn(&mut Partition) -> bool) -> Layout {
+        let mut layout = layout(&self.metadata, dead);
+        for it in layout
+            .brokers
+            .iter_mut()
+            .filter(|it| it.state == BrokerState::Active && self.silent.contains(&it.id))
+        {
+            it.state = BrokerState::Held;
+        }
+        let states: BTreeMap<_, _> = layout.brokers.iter().map(|it| (it.id, it.state)).collect();
+        let active = states.values().filter(|it| **it == BrokerState::Active).count();
+        for it in &mut layout.partitions {
+            let is_selected = select(it);
+            let own = self.metadata.config(TOPIC_RESOURCE, &it.topic, MIN_INSYNC_REPLICAS.name);
+            let min_isr =
+                own.and_then(|text| text.trim().parse().ok()).unwrap_or(self.default_min_isr);
+            let held =
+                it.replicas.iter().filter(|id| states.get(id) == Some(&BrokerState::Held)).count();
+            it.pinned |= !is_selected
+                || !(min_isr..=active + held).contains(&it.replicas.len())
+                || it.replicas.iter().any(|id| !states.contains_key(id));
+        }
+        layout.repair_only = true;
+        self.sizes.apply(&mut layout);
+        layout
+    }
+
+    fn plan(&self, layout: &Layout, kind: &str) -> Outcome {
+        let (mut plan, placements) = self.sizes.plan(layout)?;
+        // A partition whose lost replica has nowhere to go can still get other changes.
+        let dead = Vec::from_iter(
+            layout.brokers.iter().filter(|it| it.state == BrokerState::Dead).map(|it| it.id),
+        );
+        plan.moves.retain(|it| {
+            let old = &layout.partitions[it.index];
+            kind != "heal"
+                || old.replicas.iter().any(|id| {
+                    !it.replicas.contains(id) && (dead.contains(id) || old.lost.contains(id))
+                })
+        });
+        if plan.moves.is_empty() {
+            return Err(
+                "the partitions have no other broker to go to, are offline or being reassigned, \
+                        or have fewer replicas than their minimum ISR"
+                    .to_owned(),
+            );
+        }
+        let mut stored = StoredPlan::new(&self.metadata, layout, &plan, kind, self.id);
+        placements.iter().for_each(|(id, it)| stored.set_placed(*id, None, it));
+        Ok(stored)
+    }
+}

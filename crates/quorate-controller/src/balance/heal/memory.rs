@@ -1,0 +1,129 @@
+//! What healing must remember across plans and leaders, as cluster-default broker configs. They are
+//! outside `quorate.moves.*`, because 0.1.3 takes any key there for a part of a plan.
+
+use std::collections::BTreeSet;
+
+use quorate_metadata::{BROKER_RESOURCE, Metadata};
+use quorate_wire::metadata::ConfigRecord;
+
+use crate::balance::{Move, State, StoredPlan, config_record};
+use crate::configs::flags::DRAINING;
+
+const DISPLACED: &str = "quorate.heal.displaced";
+const RESUME: &str = "quorate.heal.resume";
+const DECLINED: &str = "quorate.heal.declined";
+const MAX_DISPLACED: usize = 4;
+/// Keeps a list within the length of a config.
+const MAX_BROKERS: usize = 2000;
+
+/// A drain that healing has interrupted.
+#[derive(Clone, Debug)]
+pub struct Drain {
+    pub(in crate::balance) brokers: BTreeSet<i32>,
+    pub(super) rate: u64,
+    pub(super) had_sizes: bool,
+}
+
+/// The configs `quorate.heal.*`. Parts that cannot be read count as absent.
+#[derive(Debug)]
+pub struct Memory {
+    /// The latest plans that healing has cancelled, as `KIND:ID`, until another plan ends.
+    pub displaced: Vec<String>,
+    /// The drain to plan again.
+    pub resume: Option<Drain>,
+    /// The brokers whose healing an operator has stopped, until they work again.
+    pub(super) declined: BTreeSet<i32>,
+}
+
+impl Memory {
+    /// Reads the configs.
+    pub fn read(metadata: &Metadata) -> Memory {
+        let get = |key| metadata.config(BROKER_RESOURCE, "", key).unwrap_or_default();
+        let ids = |text: &str| text.split(',').flat_map(str::parse).take(MAX_BROKERS).collect();
+        let resume = match Vec::from_iter(get(RESUME).splitn(3, ':'))[..] {
+            [brokers, rate, sizes] => rate
+                .parse()
+                .ok()
+                .filter(|it| (1..=1 << 40).contains(it))
+                .map(|rate| Drain { brokers: ids(brokers), rate, had_sizes: sizes != "false" }),
+            _ => None,
+        };
+        let displaced =
+            get(DISPLACED).split_terminator(',').filter(|it| it.len() <= 65).take(MAX_DISPLACED);
+        Memory {
+            displaced: displaced.map(str::to_owned).collect(),
+            resume,
+            declined: ids(get(DECLINED)),
+        }
+    }
+
+    /// Returns the records that store the changes.
+    pub fn changes(&self, metadata: &Metadata) -> Vec<ConfigRecord> {
+        let join = |ids: &BTreeSet<i32>| {
+            Vec::from_iter(ids.iter().take(MAX_BROKERS).map(i32::to_string)).join(",")
+        };
+        let resume = self
+            .resume
+            .as_ref()
+            .map(|it| format!("{}:{}:{}", join(&it.brokers), it.rate, it.had_sizes));
+        let all = [
+            (DISPLACED, self.displaced.join(",")),
+            (RESUME, resume.unwrap_or_default()),
+            (DECLINED, join(&self.declined)),
+        ];
+        let changed = all.into_iter().filter(|(key, new)| {
+            metadata.config(BROKER_RESOURCE, "", key).unwrap_or_default() != new
+        });
+        changed
+            .map(|(key, new)| {
+                config_record(BROKER_RESOURCE, "", key, Some(new).filter(|it| !it.is_empty()))
+            })
+            .collect()
+    }
+
+    /// Notes that healing cancels a plan. `rate` is present if that was running.
+    pub(super) fn displace(&mut self, metadata: &Metadata, plan: &StoredPlan, rate: Option<u64>) {
+        self.displaced.retain(|it| !it.starts_with("heal:"));
+        self.displaced.insert(0, label(plan));
+        self.displaced.truncate(MAX_DISPLACED);
+        if plan.heals() && State::read(metadata) == State::Paused {
+            self.declined.extend(plan.moves.iter().flat_map(Move::donors));
+        } else if !plan.heals() {
+            self.resume = rate.filter(|_| plan.kind == "drain").map(|rate| Drain {
+                brokers: drained(metadata, plan),
+                rate,
+                had_sizes: !plan.free.is_empty(),
+            });
+        }
+    }
+
+    /// Notes the end of a plan. What an operator has cancelled or replaced does not start again.
+    pub(in crate::balance) fn on_removal(&mut self, plan: &StoredPlan, state: State) {
+        if self.displaced.contains(&label(plan)) {
+            self.displaced.retain(|it| !it.starts_with("heal:"));
+        } else if !plan.heals() {
+            (self.displaced, self.resume) = (Vec::new(), None);
+        } else if state == State::Cancelled {
+            self.declined.extend(plan.moves.iter().flat_map(Move::donors));
+            self.resume = None;
+        }
+    }
+}
+
+fn label(plan: &StoredPlan) -> String {
+    format!("{}:{}", plan.kind, plan.id)
+}
+
+/// Returns the brokers for which a drain was planned. Its moves also leave other draining brokers,
+/// but never those alone.
+fn drained(metadata: &Metadata, plan: &StoredPlan) -> BTreeSet<i32> {
+    let is_emptied = |id: &i32| metadata.broker(*id).is_none() || DRAINING.is_set(metadata, *id);
+    let groups = BTreeSet::from_iter(plan.moves.iter().map(|it| BTreeSet::from_iter(it.donors())));
+    let mut groups = Vec::from_iter(
+        groups.into_iter().map(|it| BTreeSet::from_iter(it.into_iter().filter(is_emptied))),
+    );
+    groups.sort_by_key(BTreeSet::len);
+    groups
+        .into_iter()
+        .fold(BTreeSet::new(), |all, it| if all.is_disjoint(&it) { &all | &it } else { all })
+}

@@ -1,0 +1,197 @@
+//! The space that admitted and running moves claim in their receivers' directories.
+
+use std::collections::BTreeMap;
+
+use quorate_core::Instant;
+use quorate_metadata::PartitionId;
+
+use super::Move;
+use super::disks::{Disks, Fill, Name};
+use super::progress::Wait;
+use super::readings::{Reading, Readings};
+use crate::turn::Turn;
+
+/// The seconds of writes that can arrive before a new reading leads to a revert.
+const REACTION_SECONDS: u64 = 10;
+
+struct Claim {
+    name: Name,
+    bytes: u64,
+    /// The directory that the controller has chosen.
+    path: Option<String>,
+    has_started: bool,
+    /// A reading from before the end of the move lacks its last bytes.
+    ended_at: Option<Instant>,
+}
+
+impl Claim {
+    fn new(topic: &str, it: &Move) -> Claim {
+        let (name, bytes) =
+            ((topic.to_owned(), it.id.index), it.size + it.writes * REACTION_SECONDS);
+        Claim { name, bytes, path: None, has_started: false, ended_at: None }
+    }
+
+    /// Returns the directory, if it is known, and the bytes that are not in it yet.
+    fn locate(&self, disks: &Disks) -> (Option<usize>, u64) {
+        match disks.replica(&self.name.0, self.name.1) {
+            Some(it) => (Some(it.directory), self.bytes.saturating_sub(it.size)),
+            None => (
+                disks.directories.iter().position(|it| Some(&it.path) == self.path.as_ref()),
+                self.bytes,
+            ),
+        }
+    }
+}
+
+/// The claims, by receiver.
+#[derive(Default)]
+pub(super) struct Claims(BTreeMap<i32, BTreeMap<PartitionId, Claim>>);
+
+impl Claims {
+    fn on(&self, broker: i32) -> impl Iterator<Item = &Claim> {
+        self.0.get(&broker).into_iter().flat_map(BTreeMap::values)
+    }
+
+    /// The directories that a broker must know before its moves start.
+    pub(super) fn choices(&self, broker: i32) -> Vec<(Name, String)> {
+        let admitted = self.on(broker).filter(|it| !it.has_started && it.ended_at.is_none());
+        admitted.filter_map(|it| Some((it.name.clone(), it.path.clone()?))).collect()
+    }
+
+    /// Claims space on all receivers of a move, or on none. `is_placed` says whether a broker still
+    /// has the directories that the planning command chose.
+    pub(super) fn admit(
+        &mut self,
+        turn: &Turn<'_, '_>,
+        readings: &Readings,
+        (topic, it): (&str, &Move),
+        is_placed: impl Fn(i32) -> bool,
+    ) -> Result<(), Wait> {
+        let mut claims = Vec::new();
+        for id in it.receivers() {
+            let mut new = Claim::new(topic, it);
+            let disks = match readings.of(turn, id) {
+                Reading::Current(disks) => disks,
+                Reading::Awaited => return Err(Wait::Turn),
+                Reading::Silent => return Err(Wait::Sizes(id)),
+                Reading::Unreadable => continue,
+            };
+            if self.on(id).any(|it| it.name == new.name)
+                || disks.replica(topic, it.id.index).is_some()
+            {
+                return Err(Wait::Deletion(id));
+            }
+            let others = Vec::from_iter(self.on(id).map(|it| it.locate(disks)));
+            let space = |a: usize| {
+                let own = others.iter().filter(|(b, _)| b.is_none_or(|b| disks.may_share(a, b)));
+                own.fold(disks.space(a, Fill::Starting), |left, it| {
+                    left.saturating_sub_unsigned(it.1)
+                })
+            };
+            let count = |a: usize| disks.directories[a].replicas;
+            let can_choose = readings.sources[&id].refuses_until <= turn.now();
+            let directory = if can_choose || is_placed(id) {
+                // Directories that may share a volume have equal space, but each should get its part.
+                let load = |a: usize| {
+                    disks.directories[a].used
+                        + others.iter().filter(|it| it.0 == Some(a)).map(|it| it.1 + 1).sum::<u64>()
+                };
+                let best = disks.open().max_by_key(|a| space(*a));
+                disks
+                    .open()
+                    .filter(|a| best.is_some_and(|b| disks.may_share(*a, b)))
+                    .min_by_key(|a| (load(*a), count(*a)))
+            } else {
+                // The broker takes a directory with the fewest replicas.
+                let most = disks.open().map(count).min().unwrap_or(0)
+                    + others.iter().filter(|it| it.0.is_none()).count();
+                disks.open().filter(|a| count(*a) <= most).min_by_key(|a| space(*a))
+            };
+            let directory =
+                directory.filter(|a| new.bytes.cast_signed() <= space(*a)).ok_or(Wait::Disk(id))?;
+            new.path = (can_choose && disks.directories.len() > 1)
+                .then(|| disks.directories[directory].path.clone());
+            claims.push((id, new));
+        }
+        claims
+            .into_iter()
+            .for_each(|(id, new)| drop(self.0.entry(id).or_default().insert(it.id, new)));
+        Ok(())
+    }
+
+    /// Whether all receivers of an admitted move know its directory. After an error, the move must
+    /// be admitted again.
+    pub(super) fn is_ready(
+        &self,
+        turn: &Turn<'_, '_>,
+        readings: &Readings,
+        it: &Move,
+    ) -> Result<bool, Wait> {
+        it.receivers().try_fold(true, |is_ready, id| {
+            let claim = self.0.get(&id).and_then(|all| all.get(&it.id));
+            match (
+                readings.of(turn, id),
+                claim.and_then(|it| Some((it.name.clone(), it.path.clone()?))),
+            ) {
+                (Reading::Current(_) | Reading::Unreadable, None) => Ok(is_ready),
+                (Reading::Current(_), Some(choice))
+                    if readings.sources[&id].refuses_until <= turn.now() =>
+                {
+                    Ok(is_ready && readings.sources[&id].accepted.contains(&choice))
+                }
+                _ => Err(Wait::Turn),
+            }
+        })
+    }
+
+    /// Keeps the claims of a started move at the partition's current size.
+    pub(super) fn renew(&mut self, topic: &str, it: &Move) {
+        for id in it.receivers() {
+            let all = self.0.entry(id).or_default();
+            let path = all.remove(&it.id).and_then(|old| old.path);
+            all.insert(it.id, Claim { path, has_started: true, ..Claim::new(topic, it) });
+        }
+    }
+
+    /// Returns a receiver on which this move and the other running ones no longer fit.
+    pub(super) fn overflow(
+        &self,
+        turn: &Turn<'_, '_>,
+        readings: &Readings,
+        it: &Move,
+    ) -> Option<i32> {
+        let overflows = |id: i32| {
+            let Reading::Current(disks) = readings.of(turn, id) else { return None };
+            let a = self.0.get(&id)?.get(&it.id)?.locate(disks).0?;
+            let running = self
+                .on(id)
+                .filter(|it| it.has_started && it.ended_at.is_none())
+                .map(|it| it.locate(disks));
+            let own = running.filter(|(b, _)| b.is_some_and(|b| disks.may_share(a, b)));
+            Some(
+                own.fold(disks.space(a, Fill::Running), |left, it| {
+                    left.saturating_sub_unsigned(it.1)
+                }) < 0,
+            )
+        };
+        it.receivers().find(|id| overflows(*id) == Some(true))
+    }
+
+    pub(super) fn release(&mut self, now: Instant, it: &Move) {
+        for id in it.receivers() {
+            self.0.entry(id).or_default().entry(it.id).and_modify(|it| it.ended_at = Some(now));
+        }
+    }
+
+    /// Forgets the ended moves that the readings include.
+    pub(super) fn expire(&mut self, readings: &Readings) {
+        for (id, all) in &mut self.0 {
+            let read_at = readings
+                .sources
+                .get(id)
+                .filter(|_| readings.sizes.0.contains_key(id))
+                .map(|it| it.read_at);
+            all.retain(|_, it| it.ended_at.is_none_or(|end| read_at.is_some_and(|at| at <= end)));
+        }
+    }
+}

@@ -1,0 +1,292 @@
+//! Plans and healing with brokers whose disks the controller reads.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use quorate_controller::balance::planner::Layout;
+use quorate_controller::balance::{Disks, Sizes, State, StoredPlan, layout};
+use quorate_wire::message::*;
+
+use super::cluster::*;
+use super::moves::{plan, request};
+use crate::describe_brokers::health;
+use crate::harness::{self, Harness};
+
+/// One broker. Sizes are in thousands of bytes.
+#[derive(Clone, Default)]
+struct Host {
+    /// The total and the free space of each directory, whose path is its index.
+    directories: Vec<(i64, i64)>,
+    /// The directory and the size of each partition.
+    replicas: BTreeMap<i32, (usize, i64)>,
+    choices: BTreeMap<i32, String>,
+    is_silent: bool,
+    refuses: bool,
+    inquiries: usize,
+}
+
+impl Host {
+    fn response(&self) -> DescribeLogDirsResponse {
+        let mut response = DescribeLogDirsResponse::default();
+        for (number, (total, free)) in self.directories.iter().enumerate() {
+            let (mut it, mut topic) =
+                (DescribeLogDirsResult::default(), DescribeLogDirsTopic::default());
+            for (index, (_, size)) in self.replicas.iter().filter(|(_, it)| it.0 == number) {
+                let mut replica = DescribeLogDirsPartition::default();
+                (replica.partition_index, replica.partition_size) = (*index, size * 1000);
+                topic.partitions.push(replica);
+            }
+            (it.log_dir, topic.name) = (number.to_string(), "t".into());
+            (it.total_bytes, it.usable_bytes, it.topics) = (total * 1000, free * 1000, vec![topic]);
+            response.results.push(it);
+        }
+        response
+    }
+}
+
+struct Hosts(Arc<[Mutex<Host>; 5]>);
+
+impl Hosts {
+    fn get(&self, id: i32) -> MutexGuard<'_, Host> {
+        self.0[id.unsigned_abs() as usize].lock().unwrap()
+    }
+}
+
+/// Brokers 1 to 3 have four partitions of size 32. Broker 4 has empty directories of these sizes.
+fn cluster(directories: &[i64]) -> (Cluster, Hosts) {
+    let replicas = (0..4).map(|it| (it, (0, 32))).collect();
+    let source = Host { directories: vec![(1000, 800)], replicas, ..Default::default() };
+    let hosts = Hosts(Arc::new(std::array::from_fn(|_| source.clone().into())));
+    *hosts.get(4) = Host {
+        directories: directories.iter().map(|it| (*it, *it)).collect(),
+        ..Default::default()
+    };
+    let (mut config, shared) = (harness::config(), Hosts(hosts.0.clone()));
+    config.set("quorate.broker.heal.after.ms", "60000").unwrap();
+    let mut controller = harness::formatted(&[("metadata.version", 33), (ELR, 1)], config);
+    controller.set_disk_reader(Box::new(move |inquiry| {
+        let mut host = shared.get(inquiry.broker.broker_id);
+        let accepts = !host.refuses || inquiry.choices.is_empty();
+        host.inquiries += 1;
+        host.choices
+            .extend(inquiry.choices.iter().map(|((_, index), path)| (*index, path.clone())));
+        inquiry.finish(if host.is_silent {
+            Err("timeout".into())
+        } else {
+            Ok((host.response(), accepts))
+        });
+    }));
+    let mut harness = Harness::start(controller, 8 << 20);
+    harness.elect();
+    let mut cluster = Cluster::on(harness);
+    cluster.create(1, vec![partition(&[1, 2, 3], &[1, 2, 3]); 4]);
+    (cluster, hosts)
+}
+
+fn drain(c: &mut Cluster) {
+    c.store(&[&[1, 2, 4][..]; 4], &ALL);
+    c.pass(5, &ALL);
+}
+
+fn fail_directory(c: &mut Cluster, id: i32) {
+    c.beat(id, |it| it.offline_log_dirs = vec![directory(id, 0)]);
+}
+
+#[test]
+fn each_replica_goes_to_a_directory_with_space_also_after_a_restart() {
+    let (mut c, hosts) = cluster(&[28, 110, 120, 130]);
+    c.pass(5, &ALL);
+    assert_eq!(hosts.get(4).inquiries, 0, "nothing is read without a plan");
+    drain(&mut c);
+    for _ in 0..2 {
+        let choices = String::from_iter(std::mem::take(&mut hosts.get(4).choices).into_values());
+        assert_eq!((c.moving().len(), &*choices), (4, "3213"));
+        c.pass(12, &[1, 2, 3]);
+        assert!(c.moving().is_empty());
+        c.start(4, false);
+        c.pass(3, &ALL);
+    }
+}
+
+#[test]
+fn a_broker_that_refuses_a_choice_must_have_space_for_its_own() {
+    for (smallest, moves) in [(28, 0), (80, 2)] {
+        let (mut c, hosts) = cluster(&[smallest, 500]);
+        hosts.get(4).refuses = true;
+        drain(&mut c);
+        assert_eq!(c.moving().len(), moves);
+    }
+}
+
+#[test]
+fn equal_directories_have_one_budget_until_their_free_space_diverges() {
+    for (free, moves) in [([90; 4], 2), ([90, 100, 100, 100], 4)] {
+        let (mut c, hosts) = cluster(&[100; 4]);
+        drain(&mut c);
+        assert_eq!(c.moving(), [0, 1]);
+        hosts.get(4).replicas.insert(0, (0, 10));
+        hosts.get(4).directories = free.map(|it| (100, it)).into();
+        c.pass(5, &ALL);
+        assert_eq!(c.moving().len(), moves);
+        hosts.get(4).directories = vec![(100, 90); 4];
+        c.pass(5, &ALL);
+        assert_eq!(c.moving().len(), moves, "figures that converge prove nothing");
+    }
+}
+
+#[test]
+fn a_move_is_reverted_before_its_disk_fills_and_returns_with_the_space() {
+    let (mut c, hosts) = cluster(&[40]);
+    drain(&mut c);
+    hosts.get(4).replicas.insert(0, (0, 10));
+    c.failover();
+    for (free, moves) in [(24, 1), (23, 0)] {
+        hosts.get(4).directories[0].1 = free;
+        c.pass(3, &ALL);
+        assert_eq!(c.moving().len(), moves);
+    }
+    assert!(c.status().problem.contains("free space in a log directory of broker 4"));
+    *hosts.get(4) = Host { directories: vec![(200, 200)], ..Default::default() };
+    c.pass(3, &ALL);
+    assert_eq!((c.moving().len(), &*c.status().problem), (4, ""));
+}
+
+#[test]
+fn a_harmful_move_whose_new_replica_is_needed_raises_an_alarm() {
+    let (mut c, hosts) = cluster(&[100]);
+    c.store(&[&[1, 2]], &ALL);
+    c.pass(5, &ALL);
+    hosts.get(3).replicas.remove(&0);
+    c.store(&[&[3, 4]], &ALL);
+    c.pass(5, &ALL);
+    c.alter(0, &[1, 3]);
+    hosts.get(4).replicas.insert(0, (0, 10));
+    hosts.get(4).directories[0].1 = 5;
+    c.pass(3, &ALL);
+    assert_eq!((c.moving(), &*health(&mut c).alarms[0].code), (vec![0], "harmful-move"));
+    c.alter(0, &[1, 2, 3]);
+    c.pass(1, &ALL);
+    assert_eq!((c.partition(0).replicas, health(&mut c).alarms.len()), (vec![1, 2], 0));
+}
+
+#[test]
+fn only_a_broker_that_was_never_readable_receives_unchecked() {
+    let (mut c, hosts) = cluster(&[10]);
+    drain(&mut c);
+    hosts.get(4).is_silent = true;
+    c.pass(20, &ALL);
+    assert!(c.moving().is_empty() && c.status().problem.contains("read the disks of broker 4"));
+
+    let (mut c, hosts) = cluster(&[10]);
+    hosts.get(4).is_silent = true;
+    drain(&mut c);
+    assert_eq!((c.moving().len(), &*c.status().problem), (4, ""));
+    assert!(c.status().notes[0].contains("broker 4 were not checked for moves: timeout"));
+}
+
+#[test]
+fn without_readings_the_commands_choices_hold_until_a_restart_or_the_shared_budget() {
+    for (directories, restarts, moves) in
+        [([28, 110, 120, 130], false, 4), ([28, 110, 120, 130], true, 0), ([100; 4], false, 2)]
+    {
+        let (mut c, hosts) = cluster(&directories);
+        let sizes =
+            Sizes(ALL.map(|id| (id, Arc::new(Disks::new(hosts.get(id).response(), None)))).into());
+        let mut layout = Layout { repair_only: true, ..layout(c.latest(), &[3]) };
+        sizes.apply(&mut layout);
+        let (plan, placements) = sizes.plan(&layout).unwrap();
+        assert!(directories[0] > 32 || placements[&4].choices.iter().all(|it| it.1 != "0"));
+        let mut stored = StoredPlan::new(c.latest(), &layout, &plan, "drain", 1);
+        stored.set_placed(4, Some(c.epoch(4) - i64::from(restarts)), &placements[&4]);
+        hosts.get(4).is_silent = true;
+        c.set(&request(&stored.store(c.latest(), 4096, 0)));
+        c.pass(8, &ALL);
+        assert_eq!(
+            (c.moving().len(), c.status().waits.iter().any(|it| it.reason == "sizes")),
+            (moves, moves < 4)
+        );
+    }
+}
+
+#[test]
+fn busy_partitions_take_turns_and_a_hopeless_one_goes_last() {
+    let (mut c, hosts) = cluster(&[1000]);
+    ALL.iter().for_each(|id| hosts.get(*id).is_silent = true);
+    c.set(&plan(c.latest(), &[&[1, 2, 4][..]; 4], |layout| {
+        layout
+            .partitions
+            .iter_mut()
+            .zip([5000, 1200, 1200, 800])
+            .for_each(|(it, rate)| it.write_rate = rate);
+    }));
+    for moving in [vec![1, 3], vec![2], vec![0]] {
+        c.pass(30, &ALL);
+        assert_eq!(
+            (c.moving(), c.status().problem.contains("moves rate 10KiB")),
+            (moving.clone(), moving == [0])
+        );
+        moving.iter().for_each(|it| drop(c.alter(*it, &[1, 2, 3, 4])));
+    }
+}
+
+#[test]
+fn healing_copies_only_what_fits() {
+    for (directories, moves) in [(&[200][..], 4), (&[100], 2), (&[30; 8], 0)] {
+        let (mut c, _hosts) = cluster(directories);
+        c.pass(80, &[1, 2, 4]);
+        assert_eq!(
+            (c.moving().len(), c.status().problem.contains("too little space")),
+            (moves, moves == 0)
+        );
+    }
+}
+
+#[test]
+fn a_failed_directory_is_healed_after_the_delay_with_sizes_and_outside_an_outage() {
+    for (failed, is_silent, problem) in
+        [(&[3][..], false, ""), (&[3], true, "cannot read the sizes"), (&[2, 3], false, "outage")]
+    {
+        let (mut c, hosts) = cluster(&[200]);
+        hosts.get(4).is_silent = is_silent;
+        failed.iter().for_each(|id| fail_directory(&mut c, *id));
+        c.pass(59, &ALL);
+        assert!(!c.has_plan());
+        c.pass(15, &ALL);
+        assert_eq!(c.moving().len(), if problem.is_empty() { 4 } else { 0 });
+        assert!(c.status().problem.contains(problem), "{:?}", c.status());
+        if c.has_plan() {
+            c.set_state(State::Cancelled, &ALL);
+            c.failover();
+            c.pass(200, &ALL);
+            assert!(c.status().problem.contains("an operator has paused or cancelled"));
+        }
+    }
+}
+
+#[test]
+fn a_drain_does_not_wait_for_a_lost_replica_and_skips_a_move_that_loses_its_new_one() {
+    let (mut c, _hosts) = cluster(&[200]);
+    fail_directory(&mut c, 2);
+    drain(&mut c);
+    assert_eq!(c.moving().len(), 4);
+    let topics = vec![AssignReplicasToDirsRequestTopic {
+        topic_id: TOPIC,
+        partitions: vec![Default::default()],
+        ..Default::default()
+    }];
+    let directories = vec![AssignReplicasToDirsRequestDirectory {
+        id: directory(4, 0),
+        topics,
+        ..Default::default()
+    }];
+    let broker_epoch = c.epoch(4);
+    c.call(&AssignReplicasToDirsRequest {
+        broker_id: 4,
+        broker_epoch,
+        directories,
+        ..Default::default()
+    });
+    fail_directory(&mut c, 4);
+    c.pass(5, &ALL);
+    assert_eq!((c.moving(), c.status().skipped), (vec![1, 2, 3], 1));
+}
