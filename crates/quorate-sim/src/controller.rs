@@ -30,7 +30,7 @@ use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
 pub use self::checkers::CHECKERS;
 use self::cluster::Cluster;
 pub use self::probe::Probe;
-pub use self::scenario::{FENCING, IMPAIRED, MOVES, SCENARIO};
+pub use self::scenario::{DISKS, FENCING, IMPAIRED, MOVES, SCENARIO};
 use crate::machine::CLUSTER;
 use crate::plan::Plan;
 use crate::service::Simulation;
@@ -43,16 +43,18 @@ pub struct Controllers {
     has_early_fencing: bool,
     has_moves: bool,
     has_failover: bool,
+    has_disks: bool,
 }
 
 impl Controllers {
-    /// The workload of [`SCENARIO`], [`FENCING`], [`MOVES`] or [`IMPAIRED`].
+    /// The workload of [`SCENARIO`], [`FENCING`], [`MOVES`], [`DISKS`] or [`IMPAIRED`].
     #[doc(hidden)]
     pub fn of(scenario: &str) -> Controllers {
         Controllers {
             has_early_fencing: scenario == FENCING.name,
             has_moves: scenario == MOVES.name,
             has_failover: scenario == IMPAIRED.name,
+            has_disks: scenario == DISKS.name,
         }
     }
 

@@ -206,6 +206,8 @@ counters! {
     DemotedHandover "fencing: demoted leader replaced";
     StalledFenced "impaired: stalled broker fenced";
     IsolatedReplaced "impaired: isolated leader replaced";
+    CopyStarted "disks: copy started";
+    HeldForSpace "disks: move held for space";
     PlanStored "moves: plan stored";
     HealingStarted "moves: healing started";
     PlanFinished "moves: plan finished";

@@ -88,7 +88,13 @@ fn run(options: &Options) -> Result<Result<String, String>> {
     let (all, names) = (
         [
             &all[..],
-            &[controller::SCENARIO, controller::FENCING, controller::MOVES, controller::IMPAIRED],
+            &[
+                controller::SCENARIO,
+                controller::FENCING,
+                controller::MOVES,
+                controller::IMPAIRED,
+                controller::DISKS,
+            ],
         ]
         .concat(),
         [&names, controller::CHECKERS].concat(),
@@ -139,13 +145,14 @@ fn run_scenario(options: &Options, name: &str) -> Result<Result<String, String>>
     if name == app::SCENARIO.name {
         return simulate(options, &app::SCENARIO, &Apps::new(Chain::default, |number| number));
     }
-    if ["controller", "fencing", "moves", "impaired"].contains(&name) {
+    if ["controller", "fencing", "moves", "impaired", "disks"].contains(&name) {
         #[cfg(feature = "controller")]
         return simulate(
             options,
             match name {
                 "fencing" => &controller::FENCING,
                 "moves" => &controller::MOVES,
+                "disks" => &controller::DISKS,
                 "impaired" => &controller::IMPAIRED,
                 _ => &controller::SCENARIO,
             },

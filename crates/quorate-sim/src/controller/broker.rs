@@ -87,6 +87,8 @@ pub(super) struct Broker {
     /// The partitions and partition epochs for which it has proposed an ISR.
     pub(super) proposals: BTreeSet<(PartitionKey, i32)>,
     pub(super) metadata_end: Offset,
+    /// The directories that AlterReplicaLogDirs has chosen for future replicas.
+    pub(super) choices: BTreeMap<PartitionKey, Uuid>,
     directories: Vec<Directory>,
     /// The number of directories that it has ever had.
     formatted: u32,
@@ -109,7 +111,7 @@ impl Broker {
 
     pub(super) fn stop(&mut self, is_clean: bool) {
         self.phase = Phase::Down;
-        (self.metadata, self.metadata_end) = Default::default();
+        (self.metadata, self.metadata_end, self.choices) = Default::default();
         for replica in self.replicas.values_mut() {
             replica.leader = None;
         }
@@ -169,8 +171,10 @@ impl Broker {
         for (key, state) in &self.metadata.partitions {
             if state.replicas.contains(&self.id) {
                 let min_isr = self.metadata.min_isr(*key);
+                let chosen = self.choices.remove(key);
                 let mut replica = self.replicas.remove(key).unwrap_or_else(|| {
-                    let directory = self.choose_directory(*key, state.directory(self.id));
+                    let directory =
+                        self.choose_directory(*key, chosen.or(state.directory(self.id)));
                     Replica { directory, ..Replica::default() }
                 });
                 replica.on_metadata(now, self.id, state, min_isr);

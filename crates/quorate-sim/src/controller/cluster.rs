@@ -2,6 +2,7 @@
 
 mod brokers;
 mod commits;
+mod disks;
 mod faults;
 mod impaired;
 mod network;
@@ -63,6 +64,7 @@ pub(super) struct Cluster {
     /// Present with early fencing.
     appearances: Option<Appearances>,
     impairments: Vec<impaired::Record>,
+    disks: Option<disks::Disks>,
     admin: Admin,
     history: History,
     prefix: AppendPrefix,
@@ -81,7 +83,7 @@ enum Timer {
 
 impl Cluster {
     pub(super) fn new(plan: &Plan, seed: u64, workload: super::Controllers) -> Cluster {
-        let super::Controllers { has_early_fencing, has_moves, has_failover } = workload;
+        let super::Controllers { has_early_fencing, has_moves, has_failover, has_disks } = workload;
         let mut random = Random::new(seed);
         let mut settings = Settings::draw(&mut random);
         if has_early_fencing {
@@ -93,6 +95,10 @@ impl Cluster {
         if has_failover {
             settings = settings.with_failover(plan.quiet_at == super::scenario::CALM, &mut random);
         }
+        if has_disks {
+            settings = settings.with_disks(&mut random);
+        }
+        let disks = has_disks.then(|| disks::Disks::new(&mut random));
         let (reporter, reports) = channel();
         Cluster {
             settings,
@@ -115,6 +121,7 @@ impl Cluster {
             absent: None,
             appearances: has_early_fencing.then(Appearances::default),
             impairments: vec![Default::default(); settings.brokers],
+            disks,
             admin: Admin::default(),
             history: History::default(),
             prefix: AppendPrefix::default(),
@@ -158,6 +165,7 @@ impl Cluster {
         match self.timers.pop_first().expect("every timer fires once").1 {
             Timer::Tick => {
                 self.tick_brokers(facts);
+                self.tick_disks();
                 self.update_appearances(facts);
                 self.retry_calls(facts);
                 self.verify(availability::NAME, self.availability().check());
@@ -198,6 +206,8 @@ impl Cluster {
             self.note(0, || format!("broker {} appears {lie:?}", broker_id(broker)));
         } else if self.settings.impairments > 0 && random.percent(self.settings.impairments) {
             self.impair(broker, random);
+        } else if self.disks.is_some() && random.percent(4) {
+            self.stop_or_damage(broker, random);
         } else if random.percent(self.settings.broker_faults) {
             self.disturb_brokers(broker, random);
         } else if random.percent(25) {
@@ -287,6 +297,7 @@ impl Clients<ServiceHost<Probe>> for Cluster {
         if let Some(appearances) = &self.appearances {
             appearances.attach(&mut controller, node, self.reporter.clone());
         }
+        self.disks.iter().for_each(|it| it.attach(&mut controller));
         ServiceHost::new(Probe::new(controller, node, reports), config)
     }
 

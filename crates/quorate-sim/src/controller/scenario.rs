@@ -40,6 +40,15 @@ pub const IMPAIRED: Scenario = Scenario {
     ..SCENARIO
 };
 
+/// Like [`MOVES`], with sizes. Without a quorum nothing can be reverted, so the controllers are calm.
+#[doc(hidden)]
+pub const DISKS: Scenario = Scenario {
+    name: "disks",
+    about: "plans and healing with sizes, write rates, and directories that fill or fail",
+    plan: calm,
+    ..SCENARIO
+};
+
 /// The length of a calm run. It is odd, so that it tells such a plan from the others.
 pub(super) const CALM: Micros = 40 * SECOND + 1;
 

@@ -129,6 +129,17 @@ impl Settings {
         }
     }
 
+    pub(super) fn with_disks(self, random: &mut Random) -> Settings {
+        Settings {
+            plans: random.pick(&[3, 10, 20]),
+            brokers: 5,
+            broker_faults: 0,
+            interruptions: 0,
+            lost_directories: 0,
+            ..self
+        }
+    }
+
     pub(super) fn with_failover(self, is_calm: bool, random: &mut Random) -> Settings {
         let (impairments, replica_lag) = (random.pick(&[4, 8]), random.pick(&[1500, 3000]) * MS);
         let settings = Settings { impairments, is_calm, replica_lag, min_isr: 2, ..self };
@@ -179,6 +190,7 @@ impl Settings {
         config.set("quorate.broker.silence.timeout.ms", "1000").expect("the timeout is valid");
         if self.plans > 0 {
             config.set("quorate.broker.heal.after.ms", "500").expect("the time is valid");
+            config.set("quorate.broker.heal.rate", "4096").expect("the rate is valid");
         }
         let elr = self.has_elr.then_some((ELIGIBLE_LEADER_REPLICAS, 1));
         let levels = [(METADATA_VERSION, self.metadata_version)].into_iter().chain(elr);

@@ -48,7 +48,7 @@ impl Broker {
         (0..self.formatted).any(|number| uuid(self.id, number) == id)
     }
 
-    pub(super) fn working_directories(&self) -> Vec<Uuid> {
+    pub(crate) fn working_directories(&self) -> Vec<Uuid> {
         self.directories().into_iter().filter(|id| Some(*id) != self.failed_directory).collect()
     }
 

@@ -31,12 +31,16 @@ impl Change<'_> {
             self.before.plan_configs.get(PLAN).is_none_or(|old| old == text),
             "a plan replaces another",
         )?;
-        let heals = |[from, to]: &[Vec<i32>; 2]| {
+        let heals = |(key, [from, to]): (&PartitionKey, &[Vec<i32>; 2])| {
+            let is_lost =
+                |id: &i32| model.partitions.get(key).is_none_or(|it| model.is_offline(it, *id));
             from.len() == to.len()
-                && from.iter().any(|id| !to.contains(id) && model.brokers[id].is_fenced)
+                && from
+                    .iter()
+                    .any(|id| !to.contains(id) && (model.brokers[id].is_fenced || is_lost(id)))
         };
         rule(
-            !text.contains("kind=heal") || model.moves.values().all(heals),
+            !text.contains("kind=heal") || model.moves.iter().all(heals),
             "healing moves a partition that has no dead replica",
         )
     }

@@ -72,6 +72,7 @@ impl Cluster {
                 && leader.outages.listener <= now
                 && let Some(replica) = follower.replicas.get_mut(key)
                 && !replica.is_offline
+                && !self.disks.as_ref().is_some_and(|it| it.is_copying(follower.id, *key))
                 && let Some(source) = leader.replicas.get_mut(key)
             {
                 let epoch = follower.epoch.filter(|_| self.settings.has_replica_epochs());

@@ -56,6 +56,10 @@ impl Cluster {
         self.verify(moves::NAME, planned);
         match record {
             MetadataRecord::PartitionChange(it) => {
+                self.verify(
+                    moves::NAME,
+                    self.check_writes((it.topic_id, it.partition_id), before, after),
+                );
                 self.check_messages((it.topic_id, it.partition_id))
             }
             MetadataRecord::RegisterBroker(_) => {

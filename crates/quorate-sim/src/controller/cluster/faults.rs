@@ -59,6 +59,13 @@ impl Cluster {
         }
     }
 
+    /// Stops a broker or fails one of its directories, often for long enough to be healed.
+    pub(super) fn stop_or_damage(&mut self, index: usize, random: &mut Random) {
+        let fault = random.pick(&[Fault::Kill, Fault::ControlledShutdown, Fault::DiskFailure]);
+        let until = self.now + random.pick(&[100 * MS, 3 * SECOND, 15 * SECOND]);
+        self.inject(index, fault, until, random);
+    }
+
     /// Stops all brokers, usually with the controllers. One broker often stays away for longer.
     fn stop_cluster(&mut self, absent: usize, random: &mut Random) {
         let fault = random.pick(&[Fault::PowerCut, Fault::PowerCut, Fault::Kill, Fault::Stop]);
