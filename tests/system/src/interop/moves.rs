@@ -1,5 +1,7 @@
 //! `cargo xtask interop moves`: plans with real brokers.
 
+mod disks;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -23,7 +25,7 @@ const THROTTLED: &str = "follower.replication.throttled.replicas";
 #[derive(clap::Args)]
 pub(super) struct Options {
     /// The cases to run.
-    #[arg(default_values = ["faults", "java", "rate"])]
+    #[arg(default_values = ["faults", "java", "rate", "disks", "shared-volume", "heal", "heal-secure", "busy"])]
     cases: Vec<Kind>,
 }
 
@@ -32,6 +34,11 @@ enum Kind {
     Faults,
     Java,
     Rate,
+    Disks,
+    SharedVolume,
+    Heal,
+    HealSecure,
+    Busy,
 }
 
 pub(super) fn cases(options: &Options) -> Vec<Case> {
@@ -42,6 +49,19 @@ pub(super) fn cases(options: &Options) -> Vec<Case> {
             Kind::Faults => Case::with_kafka(&name, "4.2.1", faults),
             Kind::Java => Case::with_kafka(&name, super::BROKER_VERSIONS[0], java),
             Kind::Rate => Case::with_kafka(&name, super::BROKER_VERSIONS[0], rate),
+            Kind::Disks => Case::with_kafka(&name, super::BROKER_VERSIONS[0], disks::drain),
+            Kind::SharedVolume => {
+                Case::with_kafka(&name, super::BROKER_VERSIONS[0], disks::shared_volume)
+            }
+            Kind::Heal => Case::with_kafka(&name, "4.2.1", |stage, release| {
+                disks::heal(stage, release, false)
+            }),
+            Kind::HealSecure => {
+                Case::with_kafka(&name, super::BROKER_VERSIONS[0], |stage, release| {
+                    disks::heal(stage, release, true)
+                })
+            }
+            Kind::Busy => Case::with_kafka(&name, super::BROKER_VERSIONS[0], disks::busy),
         }
     });
     cases.collect()
