@@ -116,7 +116,12 @@ impl Balancer {
         Ok(())
     }
 
-    pub(crate) fn describe(&self, latest: &Metadata, census: &Census) -> DescribedPlan {
+    pub(crate) fn describe(
+        &self,
+        now: Instant,
+        latest: &Metadata,
+        census: &Census,
+    ) -> DescribedPlan {
         let mut plan = self.executor.as_ref().map(|it| it.status.clone()).unwrap_or_default();
         let Memory { displaced, resume, .. } = Memory::read(latest);
         let resumed =
@@ -145,7 +150,10 @@ impl Balancer {
             };
             plan.notes.push(format!("healing has cancelled plan {id} ({kind}); {step}"));
         }
-        plan.notes.extend(self.readings.unchecked());
+        if self.executor.is_some() || !plan.problem.is_empty() {
+            plan.notes.extend(self.readings.unchecked());
+            plan.notes.extend(self.readings.refusing(now).take(1).map(|id| format!("broker {id} chooses its log directories itself; the controller needs ALTER on the cluster for that")));
+        }
         plan.max_version = 2;
         plan
     }
@@ -179,6 +187,7 @@ impl Balancer {
         if let Some(executor) = self.executor.as_mut().filter(|it| it.due <= turn.now())
             && executor.step(turn, brokers, &self.readings)?
         {
+            self.healer.on_removal(executor);
             self.executor = None;
         }
         if self.healer.due.is_some_and(|due| due <= turn.now()) {

@@ -169,7 +169,7 @@ impl Health {
             }
         }
         let Some(Active { brokers, balancer, .. }) = active else { return health };
-        health.moves = Some(balancer.describe(latest, census));
+        health.moves = Some(balancer.describe(now, latest, census));
         health.alarms.extend(balancer.alarm());
         self.collect(now);
         for (id, entry) in &self.rejections {

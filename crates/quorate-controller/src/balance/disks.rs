@@ -77,12 +77,15 @@ pub struct Disks {
     diverged: BTreeSet<(usize, usize)>,
     /// Whether an earlier response had the same directories.
     pub(super) has_history: bool,
+    /// The broker may still have an earlier choice of the failed directory, which a new one must replace.
+    pub(super) has_failed_directory: bool,
 }
 
 impl Disks {
     /// Converts a response. `previous` is the state before it, with its age.
     pub fn new(response: DescribeLogDirsResponse, previous: Option<(&Disks, Duration)>) -> Disks {
-        let mut new = Disks::default();
+        let has_failed_directory = response.results.iter().any(|it| it.error_code != 0);
+        let mut new = Disks { has_failed_directory, ..Disks::default() };
         let working = response.results.into_iter().filter(|it| it.error_code == 0);
         for (directory, it) in working.take(MAX_DIRECTORIES).enumerate() {
             let [total, free] =
@@ -153,6 +156,10 @@ impl Disks {
         self.directories[a].total == self.directories[b].total
             && !self.diverged.contains(&(a, b))
             && !self.diverged.contains(&(b, a))
+    }
+
+    pub(super) fn has_choice(&self) -> bool {
+        self.directories.len() > 1 || self.has_failed_directory
     }
 
     /// The directories that take new replicas.

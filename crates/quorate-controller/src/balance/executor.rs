@@ -57,6 +57,8 @@ enum Phase {
 pub(super) struct Executor {
     pub(super) plan: StoredPlan,
     pub(super) state: State,
+    /// The time at which this leader last saw the state change.
+    pub(super) changed_at: Option<Instant>,
     pub(super) status: DescribedPlan,
     pub(super) due: Instant,
     pub(super) claims: Claims,
@@ -81,6 +83,7 @@ impl Executor {
             state: State::read(turn.latest()),
             status: DescribedPlan::default(),
             due: turn.now(),
+            changed_at: None,
             claims: Claims::default(),
             phase: Phase::Surveying { next: 0 },
             pass: Progress::default(),
@@ -106,6 +109,7 @@ impl Executor {
                 state = state.record().value,
                 "changing the state of a plan"
             );
+            self.changed_at = Some(turn.now());
             // A pass must see all moves in one state.
             if let Phase::Surveying { next } | Phase::Moving { next } = &mut self.phase {
                 *next = 0;
@@ -131,9 +135,7 @@ impl Executor {
     /// Whether the plan advances, and has only necessary moves.
     pub(super) fn is_repairing(&self, turn: &Turn<'_, '_>) -> bool {
         let is_stuck = !self.previous.advances && !self.previous.awaited.is_empty();
-        self.is_running(turn)
-            && !is_stuck
-            && ["heal", "drain", "repair"].contains(&self.plan.kind.as_str())
+        self.is_running(turn) && !is_stuck && self.plan.repairs()
     }
 
     pub(super) fn needs_sizes(&self, turn: &Turn<'_, '_>) -> bool {
@@ -170,7 +172,7 @@ impl Executor {
                 self.continue_pass(turn, brokers, readings, moves)?;
             }
             Phase::CleaningUp if self.outdated.is_empty() => {
-                let records = self.plan.removal(turn.latest());
+                let records = self.plan.removal(turn.latest(), !turn.config.heal_after.is_zero());
                 turn.append(Vec::from_iter(records.into_iter().map(MetadataRecord::Config)))?;
                 let DescribedPlan { total, done, skipped, .. } = self.status;
                 audit!(turn, plan = self.plan.id, total, done, skipped, "removing a plan of moves");

@@ -56,6 +56,8 @@ pub(super) struct Healer {
     next_attempt: Instant,
     /// The brokers of the latest plan that this leader has stored.
     planned: BTreeSet<i32>,
+    /// Whether that plan has moved nothing. No other plan is cancelled to repeat it.
+    was_futile: bool,
     pub(super) needs_sizes: bool,
     /// The rule that holds healing back, and the reasons why the last attempt has stored no plan.
     hold: Option<String>,
@@ -71,6 +73,15 @@ impl Healer {
 
     pub(super) fn problems(&self) -> impl Iterator<Item = String> {
         self.hold.iter().chain(&self.heal_failure).cloned()
+    }
+
+    pub(super) fn on_removal(&mut self, Executor { plan, state, status, .. }: &Executor) {
+        if plan.heals() && *state != State::Cancelled {
+            self.was_futile = status.done == 0;
+            let reason = status.waits.first().map_or("its moves were skipped", |it| &it.example);
+            self.heal_failure =
+                self.was_futile.then(|| format!("the last healing has moved nothing: {reason}"));
+        }
     }
 
     /// Returns the records that store a plan, cancel one, or update the memory.
@@ -96,11 +107,25 @@ impl Healer {
                 .retain(|id| latest.broker(*id).is_none() || flags::DRAINING.is_set(latest, *id));
             it.brokers.is_empty()
         });
-        let mut declined = memory.declined.clone();
-        let paused = executor.filter(|it| it.plan.heals() && it.state == State::Paused);
-        declined.extend(paused.iter().flat_map(|it| &it.plan.moves).flat_map(Move::donors));
-        let due = self.due_brokers(turn, brokers, &declined);
-        self.heal_failure.take_if(|_| due.is_empty());
+        if let Some(it) = executor.filter(|it| it.plan.repairs()) {
+            for id in it.plan.moves.iter().flat_map(Move::donors) {
+                // A broker that dies while its drain is paused is healed.
+                let was_lost = |loss: &Loss| {
+                    it.plan.heals() || it.changed_at.is_some_and(|at| loss.since <= at)
+                };
+                match it.state {
+                    State::Paused if self.losses.get(&id).is_some_and(was_lost) => {
+                        memory.declined.insert(id)
+                    }
+                    State::Running { .. } => memory.declined.remove(&id),
+                    _ => false,
+                };
+            }
+        }
+        let due = self.due_brokers(turn, brokers, &memory.declined);
+        if due.is_empty() {
+            (self.heal_failure, self.was_futile) = (None, false);
+        }
         self.drain_failure.take_if(|_| memory.resume.is_none());
 
         let records = match executor {
@@ -169,7 +194,7 @@ impl Healer {
             let id = broker.id();
             let Some(loss) = self.losses.get_mut(&id) else { continue };
             let rules = [
-                (declined.contains(&id), "an operator has paused or cancelled its healing"),
+                (declined.contains(&id), "an operator has paused or cancelled a plan for it"),
                 (
                     are_many_down || (are_many_damaged && !loss.is_fenced),
                     "a third of the brokers or more have failed, which looks like an outage",
@@ -233,6 +258,7 @@ impl Healer {
             metadata: turn.latest().clone(),
             sizes: readings.sizes.clone(),
             default_min_isr: min_insync_replicas(turn, ""),
+            refusing: readings.refusing(turn.now()).collect(),
             silent,
             lacks_sizes,
         };
@@ -245,7 +271,7 @@ impl Healer {
             result,
         });
         let job = move || {
-            let healed = (!brokers.is_empty()).then(|| job.heal(&brokers, trusts_plan));
+            let healed = (!brokers.is_empty()).then(|| job.heal(&brokers, trusts_plan)).flatten();
             let drained = drain.filter(|_| !matches!(healed, Some(Ok(_)))).map(|it| job.drain(&it));
             drop(sender.send((healed, drained)));
         };
@@ -272,21 +298,23 @@ impl Healer {
         let ((healed, drained), ids) = (outcome.ok()?, Vec::from_iter(brokers.iter().copied()));
         match (healed, executor) {
             (_, Some(it)) if it.state == State::Cancelled => {}
+            (Some(Ok(_)), Some(_)) if self.was_futile && brokers.is_subset(&self.planned) => {}
             (Some(Ok(_)), Some(it)) => return Some(self.displace(turn, it, memory)),
             (_, Some(it)) if ids.iter().any(|id| it.waits_for_receiver(*id)) => {
                 return Some(self.displace(turn, it, memory));
             }
             (Some(Ok(mut plan)), None) => {
                 audit!(WARN: turn, brokers = ?ids, "rebuilding the replicas of dead brokers");
-                (self.planned, self.heal_failure) = (brokers, None);
+                self.planned = brokers;
+                self.heal_failure.take_if(|_| !self.was_futile);
                 return Some(plan.store(turn.latest(), turn.config.heal_rate, turn.cx.wall_ms()));
             }
-            (Some(Err(reason)), _) if executor.is_none_or(|it| !it.is_repairing(turn)) => {
+            (Some(Err(reason)), _) => {
                 warn!(brokers = ?ids, reason, "cannot rebuild the replicas of dead brokers");
                 self.heal_failure =
                     Some(format!("the replicas of brokers {ids:?} cannot be rebuilt: {reason}"));
             }
-            _ => {}
+            (None, _) => self.heal_failure = None,
         }
         let mut plan = drained?.map_err(|reason| self.drain_failure = Some(reason)).ok()?;
         let drain = memory.resume.take()?;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_metadata::{Metadata, NO_LEADER, Partition};
+use quorate_metadata::{Metadata, NO_LEADER, Partition, PartitionId};
 use quorate_wire::message::{DescribedMove, DescribedPlan, DescribedWait};
 
 use super::Move;
@@ -18,6 +18,11 @@ const MAX_SENT: u32 = 10;
 const MAX_DESCRIBED: usize = 100;
 /// A burst of writes within this time of a move's start is no problem.
 const SETTLING: Duration = Duration::from_secs(20);
+
+const MAX_LARGEST: usize = 64;
+
+/// The sizes of the largest moves that wait, by receiver.
+pub(super) type Largest = BTreeMap<i32, BTreeSet<(u64, PartitionId)>>;
 
 /// Whether a new replica catches up in reasonable time, if it has the whole rate.
 pub fn can_finish(writes: u64, rate: u64) -> bool {
@@ -61,6 +66,7 @@ pub(super) struct Progress {
     pub(super) absent_receivers: BTreeSet<i32>,
     /// The receivers at which a move that can catch up waits for its turn.
     pub(super) queued: BTreeSet<i32>,
+    pub(super) largest: Largest,
     pub(super) alarm: Option<String>,
     /// The brokers at which an under-replicated partition waits for its turn.
     pub(super) urgent: BTreeSet<i32>,
@@ -180,7 +186,7 @@ impl Progress {
             }
             Wait::Sizes(id) => (
                 "sizes",
-                "a new plan, or for the controller to read the disks of broker ",
+                "a new plan with sizes, or for the controller to read the disks of broker ",
                 Some(id),
             ),
             Wait::Throttle => {
@@ -188,6 +194,13 @@ impl Progress {
             }
             Wait::Election => ("election", "the election of its preferred leader", None),
         };
+        for id in it.receivers().filter(|_| it.size > 0 && wait != Wait::Election) {
+            let own = self.largest.entry(id).or_default();
+            own.insert((it.size, it.id));
+            if own.len() > MAX_LARGEST {
+                own.pop_first();
+            }
+        }
         self.awaited.extend(broker);
         self.absent_receivers.extend(broker.filter(|id| wait == Wait::Receiver(*id)));
         self.awaited.extend(it.from.iter().filter(|_| wait == Wait::Leader));

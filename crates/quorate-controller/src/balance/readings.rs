@@ -22,7 +22,8 @@ const MAX_PAUSES: usize = 10;
 const MAX_AGE: Duration = Duration::from_secs(15);
 /// The failures in a row after which nothing waits for a broker's first reading.
 const ATTEMPTS: usize = 3;
-const REFUSAL_BACKOFF: Duration = Duration::from_secs(60);
+/// Longer than the pause between two attempts at healing, so that the next one knows of it.
+const REFUSAL_BACKOFF: Duration = Duration::from_secs(360);
 
 /// Carries out an inquiry on another thread. It must not block.
 pub type DiskReader = Box<dyn FnMut(Inquiry) + Send>;
@@ -157,6 +158,11 @@ impl Readings {
                 source.pending = Some(Pending { at: now, epoch, choices, result });
             }
         }
+    }
+
+    /// The brokers that have recently refused a choice of directories.
+    pub(super) fn refusing(&self, now: Instant) -> impl Iterator<Item = i32> {
+        self.sources.iter().filter(move |(_, it)| now < it.refuses_until).map(|(id, _)| *id)
     }
 
     /// Names the brokers whose last attempts have failed.

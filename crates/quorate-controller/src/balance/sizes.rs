@@ -61,7 +61,7 @@ impl Sizes {
                 .map_err(|error| failure.take().unwrap_or(error.to_string()))?;
             let (mut placements, mut excess) = (Placements::new(), BTreeMap::new());
             for (id, arrivals) in arrivals(&layout, &plan) {
-                let Some(disks) = self.0.get(&id).filter(|it| it.directories.len() > 1) else {
+                let Some(disks) = self.0.get(&id).filter(|it| it.has_choice()) else {
                     continue;
                 };
                 let (placement, misfits) = place(disks, arrivals);
@@ -91,7 +91,7 @@ impl Sizes {
 }
 
 /// The capacity at which the planner adds nothing to these bytes.
-fn capacity_for(bytes: u64) -> u64 {
+pub(super) fn capacity_for(bytes: u64) -> u64 {
     bytes.div_ceil(Fill::Planned as u64) * 100
 }
 
@@ -114,12 +114,14 @@ fn place<'a>(
 ) -> (Option<Placement>, Vec<&'a Partition>) {
     let space = |it, fill| u64::try_from(disks.space(it, fill)).unwrap_or(0);
     let total: u64 = arrivals.iter().map(|it| it.size).sum();
-    if disks.open().all(|it| total <= space(it, Fill::Planned)) {
+    if !disks.has_failed_directory && disks.open().all(|it| total <= space(it, Fill::Planned)) {
         return (None, Vec::new());
     }
     // The free and the assigned bytes.
     let mut all = BTreeMap::from_iter(disks.open().map(|it| (it, (space(it, Fill::Planned), 0))));
     let mut choices = Vec::new();
+    // The broker spreads empty replicas by their number.
+    arrivals.retain(|it| it.size > 0 || disks.has_failed_directory);
     arrivals.sort_by_key(|it| Reverse(it.size));
     arrivals.retain(|it| {
         let best = all.iter_mut().max_by_key(|(_, (free, _))| *free);

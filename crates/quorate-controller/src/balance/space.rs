@@ -7,8 +7,9 @@ use quorate_metadata::PartitionId;
 
 use super::Move;
 use super::disks::{Disks, Fill, Name};
-use super::progress::Wait;
+use super::progress::{Largest, Wait};
 use super::readings::{Reading, Readings};
+use crate::describe_brokers::count;
 use crate::turn::Turn;
 
 /// The seconds of writes that can arrive before a new reading leads to a revert.
@@ -43,6 +44,56 @@ impl Claim {
     }
 }
 
+/// An open directory, with the claims of other moves.
+struct Candidate {
+    index: usize,
+    space: i64,
+    replicas: usize,
+}
+
+impl Candidate {
+    fn new(disks: &Disks, index: usize, claims: &[(Option<usize>, u64)]) -> Candidate {
+        let on_volume =
+            claims.iter().filter(|(at, _)| at.is_none_or(|at| disks.may_share(index, at)));
+        let space = on_volume.fold(disks.space(index, Fill::Starting), |left, it| {
+            left.saturating_sub_unsigned(it.1)
+        });
+        let replicas = disks.directories[index].replicas
+            + claims.iter().filter(|it| it.0 == Some(index)).count();
+        Candidate { index, space, replicas }
+    }
+}
+
+/// Chooses a directory that leaves space for the `later` replicas, which come largest first. Among
+/// those, it takes the one with the most space. Small replicas may grow, so their number counts too.
+fn best(
+    all: &[Candidate],
+    bytes: i64,
+    later: impl Iterator<Item = i64> + Clone,
+) -> Option<&Candidate> {
+    let roomiest = all.iter().max_by_key(|it| it.space)?;
+    let stranded = |chosen: &Candidate| {
+        let mut spaces = Vec::from_iter(
+            all.iter().map(|it| it.space.max(0) - if it.index == chosen.index { bytes } else { 0 }),
+        );
+        let misfits = later.clone().filter(|size| {
+            spaces
+                .iter_mut()
+                .max()
+                .filter(|free| **free >= *size)
+                .map(|free| *free -= size)
+                .is_none()
+        });
+        misfits.sum::<i64>()
+    };
+    let merit = |it: &Candidate| match bytes < roomiest.space / 100 {
+        true => it.space / i64::from(count(it.replicas + 1)),
+        false => it.space,
+    };
+    let fitting = all.iter().filter(|it| bytes <= it.space);
+    fitting.min_by_key(|it| (stranded(it), -merit(it), it.replicas)).or(Some(roomiest))
+}
+
 /// The claims, by receiver.
 #[derive(Default)]
 pub(super) struct Claims(BTreeMap<i32, BTreeMap<PartitionId, Claim>>);
@@ -58,59 +109,52 @@ impl Claims {
         admitted.filter_map(|it| Some((it.name.clone(), it.path.clone()?))).collect()
     }
 
-    /// Claims space on all receivers of a move, or on none. `is_placed` says whether a broker still
+    /// Claims space on these receivers of a move, or on none. `is_placed` says whether a broker still
     /// has the directories that the planning command chose.
     pub(super) fn admit(
         &mut self,
-        turn: &Turn<'_, '_>,
-        readings: &Readings,
+        (turn, readings): (&Turn<'_, '_>, &Readings),
         (topic, it): (&str, &Move),
+        receivers: impl Iterator<Item = i32>,
+        waiting: &Largest,
         is_placed: impl Fn(i32) -> bool,
     ) -> Result<(), Wait> {
         let mut claims = Vec::new();
-        for id in it.receivers() {
+        for id in receivers {
             let mut new = Claim::new(topic, it);
             let disks = match readings.of(turn, id) {
                 Reading::Current(disks) => disks,
                 Reading::Awaited => return Err(Wait::Turn),
-                Reading::Silent => return Err(Wait::Sizes(id)),
-                Reading::Unreadable => continue,
+                Reading::Silent | Reading::Unreadable => return Err(Wait::Sizes(id)),
             };
-            if self.on(id).any(|it| it.name == new.name)
-                || disks.replica(topic, it.id.index).is_some()
-            {
+            let is_claimed =
+                |partition| self.0.get(&id).is_some_and(|all| all.contains_key(partition));
+            if is_claimed(&it.id) || disks.replica(topic, it.id.index).is_some() {
                 return Err(Wait::Deletion(id));
             }
             let others = Vec::from_iter(self.on(id).map(|it| it.locate(disks)));
-            let space = |a: usize| {
-                let own = others.iter().filter(|(b, _)| b.is_none_or(|b| disks.may_share(a, b)));
-                own.fold(disks.space(a, Fill::Starting), |left, it| {
-                    left.saturating_sub_unsigned(it.1)
-                })
-            };
-            let count = |a: usize| disks.directories[a].replicas;
+            let all =
+                Vec::from_iter(disks.open().map(|index| Candidate::new(disks, index, &others)));
             let can_choose = readings.sources[&id].refuses_until <= turn.now();
-            let directory = if can_choose || is_placed(id) {
-                // Directories that may share a volume have equal space, but each should get its part.
-                let load = |a: usize| {
-                    disks.directories[a].used
-                        + others.iter().filter(|it| it.0 == Some(a)).map(|it| it.1 + 1).sum::<u64>()
-                };
-                let best = disks.open().max_by_key(|a| space(*a));
-                disks
-                    .open()
-                    .filter(|a| best.is_some_and(|b| disks.may_share(*a, b)))
-                    .min_by_key(|a| (load(*a), count(*a)))
+            let chosen = if can_choose || is_placed(id) {
+                let later = waiting
+                    .get(&id)
+                    .into_iter()
+                    .flatten()
+                    .rev()
+                    .filter(|(_, other)| *other != it.id && !is_claimed(other));
+                best(&all, new.bytes.cast_signed(), later.map(|it| it.0.cast_signed()))
             } else {
                 // The broker takes a directory with the fewest replicas.
-                let most = disks.open().map(count).min().unwrap_or(0)
+                let count = |it: &Candidate| disks.directories[it.index].replicas;
+                let most = all.iter().map(count).min().unwrap_or(0)
                     + others.iter().filter(|it| it.0.is_none()).count();
-                disks.open().filter(|a| count(*a) <= most).min_by_key(|a| space(*a))
+                all.iter().filter(|it| count(it) <= most).min_by_key(|it| it.space)
             };
-            let directory =
-                directory.filter(|a| new.bytes.cast_signed() <= space(*a)).ok_or(Wait::Disk(id))?;
-            new.path = (can_choose && disks.directories.len() > 1)
-                .then(|| disks.directories[directory].path.clone());
+            let chosen =
+                chosen.filter(|it| new.bytes.cast_signed() <= it.space).ok_or(Wait::Disk(id))?;
+            new.path = (can_choose && disks.has_choice())
+                .then(|| disks.directories[chosen.index].path.clone());
             claims.push((id, new));
         }
         claims
@@ -133,7 +177,8 @@ impl Claims {
                 readings.of(turn, id),
                 claim.and_then(|it| Some((it.name.clone(), it.path.clone()?))),
             ) {
-                (Reading::Current(_) | Reading::Unreadable, None) => Ok(is_ready),
+                _ if claim.is_none() => Ok(is_ready),
+                (Reading::Current(_), None) => Ok(is_ready),
                 (Reading::Current(_), Some(choice))
                     if readings.sources[&id].refuses_until <= turn.now() =>
                 {

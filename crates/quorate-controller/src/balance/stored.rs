@@ -185,7 +185,13 @@ impl StoredPlan {
         );
     }
 
-    pub(super) fn heals(&self) -> bool {
+    /// Whether it has only necessary moves.
+    pub(super) fn repairs(&self) -> bool {
+        ["heal", "drain", "repair"].contains(&self.kind.as_str())
+    }
+
+    /// Whether healing has stored it.
+    pub fn heals(&self) -> bool {
         self.kind == "heal"
     }
 
@@ -337,12 +343,16 @@ impl StoredPlan {
     }
 
     /// Returns the records that restore the rate and remove the plan. Remove its throttles first.
-    pub fn removal(&self, metadata: &Metadata) -> Vec<ConfigRecord> {
+    /// Without healing, nothing would forget the declined brokers.
+    pub fn removal(&self, metadata: &Metadata, may_heal: bool) -> Vec<ConfigRecord> {
         let default = |key, value| config_record(BROKER_RESOURCE, "", key, value);
         let rate = self.rates.map(|(_, previous)| default(RATE, previous.map(|it| it.to_string())));
         let keys = metadata.configs(BROKER_RESOURCE, "").filter(|(key, _)| is_plan_key(key));
         let mut memory = Memory::read(metadata);
-        memory.on_removal(self, State::read(metadata));
+        memory.on_removal(metadata, self);
+        if !may_heal {
+            memory.declined.clear();
+        }
         memory
             .changes(metadata)
             .into_iter()

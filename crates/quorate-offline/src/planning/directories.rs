@@ -60,16 +60,21 @@ impl Shifts {
                 let (now, from, size) = (&plan.after, it.directory, it.size as f64);
                 let fitting =
                     now.open().filter(|b| it.size.cast_signed() <= now.space(*b, Fill::Planned));
-                let best =
-                    fitting.min_by(|a, b| fill(now, *a, size).total_cmp(&fill(now, *b, size)));
+                // This also counts the files of other programs.
+                let taken = |a: usize, change: f64| {
+                    1.0 - (now.directories[a].free as f64 - change) / total(a)
+                };
                 let helps = |to: &usize| {
                     it.size > 0
                         && !disks.may_share(from, *to)
                         && fill(now, *to, 0.0) < EVEN * fill(now, from, 0.0)
                         && fill(now, from, -size / 2.0) > mean
+                        && taken(*to, size) < taken(from, -size / 2.0)
                         && fill(now, *to, size) < fill(now, from, -size / 2.0)
                 };
-                let to = best.filter(|to| now.directories[from].is_cordoned || helps(to));
+                let to = fitting
+                    .filter(|to| now.directories[from].is_cordoned || helps(to))
+                    .min_by(|a, b| taken(*a, size).total_cmp(&taken(*b, size)));
                 to.map(|to| plan.add(name.clone(), to)).is_none()
             });
             if plan.moves.len() == count {
@@ -107,7 +112,7 @@ mod tests {
     use super::*;
 
     /// Each directory has a size, replicas of 100 bytes, and whether it is cordoned. Returns their
-    /// replicas after the plan, the moves, and the stranded replicas.
+    /// replicas after the plan, the moves, and the stranded replicas. A negative count is other files.
     fn plan(directories: &[(i64, i32, bool)]) -> (Vec<u64>, usize, usize) {
         let mut response = DescribeLogDirsResponse::default();
         for (number, &(total, count, is_cordoned)) in directories.iter().enumerate() {
@@ -119,7 +124,7 @@ mod tests {
                 (replica.partition_index, replica.partition_size) = (index, 100);
                 topic.partitions.push(replica);
             }
-            (it.total_bytes, it.usable_bytes) = (total, total - 100 * i64::from(count));
+            (it.total_bytes, it.usable_bytes) = (total, total - 100 * i64::from(count.abs()));
             (it.topics, it.is_cordoned) = (vec![topic], is_cordoned);
             response.results.push(it);
         }
@@ -142,5 +147,6 @@ mod tests {
         assert_eq!(plan(&[(2000, 4, false), (2000, 5, false), (4000, 8, false)]).1, 0);
         assert_eq!(plan(&[(2000, 12, true), (1000, 0, false), (1000, 0, false)]).0, [0, 6, 6]);
         assert_eq!(plan(&[(2000, 12, true), (1000, 0, false)]), (vec![4, 8], 8, 4));
+        assert_eq!(plan(&[(1000, 4, false), (2000, -17, false)]).1, 0);
     }
 }

@@ -18,9 +18,11 @@ use crate::turn::Turn;
 
 /// Brokers delete a removed replica after `file.delete.delay.ms`, by default a minute.
 const DELETION_DELAY: Duration = Duration::from_secs(70);
+/// A working broker creates a new replica within this time.
+const CREATION: Duration = Duration::from_secs(60);
 /// A shorter measurement can raise the planned write rate, but not lower it.
 const MIN_MEASUREMENT_MS: u64 = 10_000;
-/// A move is skipped after so many reverts for lack of space.
+/// A move is skipped after so many reverts because of its directory.
 const MAX_REVERTS: u8 = 3;
 
 /// What this leader remembers about a move.
@@ -179,6 +181,14 @@ impl Executor {
         }
         let since = self.active.get(&it.id).map_or(turn.now(), |it| it.0);
         self.pass.add_running(turn.latest(), it, turn.now().since(since));
+        let is_unwatched = |id: &i32| {
+            matches!(visit.readings.of(turn, *id), Reading::Silent)
+                && visit.readings.sizes.0.contains_key(id)
+        };
+        if let Some(id) = it.receivers().find(is_unwatched) {
+            self.pass.status.problem =
+                format!("broker {id} receives replicas, but no longer reports its free space");
+        }
         match visit.obstacle() {
             // A move that can neither return nor end becomes an ordinary reassignment.
             Some(_) if is_cancelled => (false, None),
@@ -190,11 +200,19 @@ impl Executor {
     fn harm(&self, visit: &Visit<'_, '_, '_>) -> Option<(String, u8)> {
         let Visit { turn, readings, it, topic, partition, .. } = *visit;
         let minimum = min_insync_replicas(turn, topic);
+        let is_due = |id: &i32| {
+            self.active
+                .get(&it.id)
+                .is_some_and(|(since, _)| *since + CREATION < readings.sources[id].read_at)
+        };
+        let lacks_replica = |id: &i32| matches!(readings.of(turn, *id), Reading::Current(disks) if is_due(id) && disks.replica(topic, it.id.index).is_none());
         if let Some(id) = it.receivers().find(|id| visit.has_lost_directory(*id)) {
             Some((
                 format!("has lost its new replica with a log directory of broker {id}"),
                 MAX_REVERTS,
             ))
+        } else if let Some(id) = it.receivers().find(lacks_replica) {
+            Some((format!("has not created a replica on broker {id}"), 1))
         } else if it.is_below(minimum) && partition.isr().len().min(it.to.len()) < minimum {
             Some((format!("keeps the partition below min.insync.replicas={minimum}"), 0))
         } else {
@@ -249,6 +267,11 @@ impl Executor {
                 .zip(turn.latest().broker(id))
                 .is_some_and(|(it, now)| it.epoch == now.epoch())
         };
+        // A command may have read a broker that this leader has not read since.
+        let is_blind = |id| match readings.of(turn, id) {
+            Reading::Silent => plan.free.contains_key(&id) && !readings.sizes.0.contains_key(&id),
+            reading => matches!(reading, Reading::Unreadable),
+        };
         let (size, mut full) = (plan.moves[index].size, None);
         for id in it.receivers().filter(|_| size > 0) {
             let reserved = pass.reserved.entry(id).or_default();
@@ -261,7 +284,7 @@ impl Executor {
                 .is_some_and(|it| !is_placed(id) || it.budget.is_some_and(|free| needed > free));
             if plan.free.get(&id).is_some_and(|free| needed > *free) {
                 full = Some(Wait::Space(id));
-            } else if needs_sizes && matches!(readings.of(turn, id), Reading::Unreadable) {
+            } else if needs_sizes && is_blind(id) {
                 full = Some(Wait::Sizes(id));
             }
         }
@@ -275,7 +298,14 @@ impl Executor {
         if yields || awaits_size || pass.is_busy(it, leader) || self.changes >= MAX_CHANGES {
             return Err(Wait::Turn);
         }
-        self.claims.admit(turn, readings, (topic, it), is_placed)?;
+        let receivers = it.receivers().filter(|id| !is_blind(*id));
+        self.claims.admit(
+            (turn, readings),
+            (topic, it),
+            receivers,
+            &previous.largest,
+            is_placed,
+        )?;
         self.changes += 1;
         pass.occupy(turn.latest(), it, partition);
         Ok(())

@@ -6,7 +6,8 @@ use quorate_balance::{BrokerState, Layout, Partition};
 use quorate_metadata::{Metadata, NO_LEADER, PartitionId, TOPIC_RESOURCE};
 
 use super::memory::Drain;
-use crate::balance::{Sizes, Stage, StoredPlan, layout};
+use crate::balance::sizes::capacity_for;
+use crate::balance::{Fill, Sizes, Stage, StoredPlan, layout};
 use crate::configs::schema::MIN_INSYNC_REPLICAS;
 
 const NO_SIZES: &str =
@@ -19,6 +20,8 @@ pub(super) struct Job {
     pub(super) sizes: Sizes,
     /// The brokers that no longer report their sizes. They receive nothing.
     pub(super) silent: Vec<i32>,
+    /// The brokers that choose their directories themselves.
+    pub(super) refusing: Vec<i32>,
     /// Whether some broker's sizes were never readable.
     pub(super) lacks_sizes: bool,
     pub(super) default_min_isr: usize,
@@ -27,17 +30,15 @@ pub(super) struct Job {
 
 impl Job {
     /// Plans as if the stored plan were cancelled. With `trusts_plan`, it leaves out the partitions
-    /// that this plan repairs.
-    pub(super) fn heal(&self, brokers: &BTreeSet<i32>, trusts_plan: bool) -> Outcome {
+    /// that this plan repairs. Returns `None` if no partition is left.
+    pub(super) fn heal(&self, brokers: &BTreeSet<i32>, trusts_plan: bool) -> Option<Outcome> {
         let metadata = &self.metadata;
         let is_fenced = |id: &i32| metadata.broker(*id).is_none_or(|it| it.is_fenced());
         let dead = Vec::from_iter(brokers.iter().copied().filter(is_fenced));
-        if dead.is_empty() && self.lacks_sizes {
-            return Err(format!("a failed directory may be a full one, and {NO_SIZES}"));
-        }
+        let mut is_needed = false;
         let stored = StoredPlan::read(metadata).unwrap_or_default();
         let mut layout = self.layout(&dead, |it| {
-            it.lost.retain(|id| brokers.contains(id) && !self.lacks_sizes);
+            it.lost.retain(|id| brokers.contains(id));
             let planned = metadata
                 .topic_by_name(&it.topic)
                 .and_then(|topic| stored.find(PartitionId::new(topic.id(), it.partition)));
@@ -46,13 +47,21 @@ impl Job {
                 && let now @ Some(partition) = metadata.partition(planned.id)
                 && matches!(planned.stage(now), Stage::Pending | Stage::Running)
             {
+                if trusts_plan && !planned.to.iter().any(is_gone) {
+                    return false;
+                }
                 it.pinned = partition.leader() == NO_LEADER
-                    || (trusts_plan && !planned.to.iter().any(is_gone))
                     || (partition.is_reassigning() && !planned.can_revert(partition));
                 it.replicas.clone_from(&planned.from);
             }
-            it.replicas.iter().any(is_gone)
+            is_needed |= it.replicas.iter().any(is_gone);
+            it.lost.retain(|_| !self.lacks_sizes);
+            it.replicas.iter().any(|id| dead.contains(id) || it.lost.contains(id))
         });
+        if !is_needed || (dead.is_empty() && self.lacks_sizes) {
+            return is_needed
+                .then(|| Err(format!("a failed directory may be a full one, and {NO_SIZES}")));
+        }
         let whole = self.plan(&layout, "heal");
         let (mut outcome, mut open) = (
             whole.clone(),
@@ -67,7 +76,7 @@ impl Job {
             open.drain(open.len() / 2..).for_each(|it| layout.partitions[it].pinned = true);
             outcome = self.plan(&layout, "heal");
         }
-        outcome.or(whole)
+        Some(outcome.or(whole).map_err(|reason| self.explain(reason)))
     }
 
     pub(super) fn drain(&self, drain: &Drain) -> Outcome {
@@ -78,11 +87,11 @@ impl Job {
             it.lost.retain(|id| drain.brokers.contains(id));
             it.replicas.iter().any(|id| drain.brokers.contains(id))
         });
-        self.plan(&layout, "drain")
+        self.plan(&layout, "drain").map_err(|reason| self.explain(reason))
     }
 
     /// Also pins the selected partitions that lack a broker, or are below their minimum ISR.
-    fn layout(&self, dead: &[i32], select: impl Fn(&mut Partition) -> bool) -> Layout {
+    fn layout(&self, dead: &[i32], mut select: impl FnMut(&mut Partition) -> bool) -> Layout {
         let mut layout = layout(&self.metadata, dead);
         for it in layout
             .brokers
@@ -106,7 +115,30 @@ impl Job {
         }
         layout.repair_only = true;
         self.sizes.apply(&mut layout);
+        let loads = layout.loads();
+        for it in layout.brokers.iter_mut().filter(|it| self.refusing.contains(&it.id)) {
+            let least = self
+                .sizes
+                .0
+                .get(&it.id)
+                .and_then(|disks| disks.open().map(|it| disks.space(it, Fill::Planned)).min());
+            it.capacity =
+                Some(capacity_for(loads[&it.id].bytes + least.unwrap_or(0).max(0).unsigned_abs()));
+        }
         layout
+    }
+
+    /// Puts the likely cause before the planner's reason.
+    fn explain(&self, reason: String) -> String {
+        match (&self.silent[..], &self.refusing[..]) {
+            ([], []) => reason,
+            ([], ids) => format!(
+                "the controller needs ALTER on the cluster to choose directories on brokers {ids:?}; without that, {reason}"
+            ),
+            (ids, _) => format!(
+                "the controller can no longer read the disks of brokers {ids:?}, so they receive nothing; check them and quorate.broker.client.config"
+            ),
+        }
     }
 
     fn plan(&self, layout: &Layout, kind: &str) -> Outcome {

@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use quorate_metadata::{BROKER_RESOURCE, Metadata};
 use quorate_wire::metadata::ConfigRecord;
 
-use crate::balance::{Move, State, StoredPlan, config_record};
+use crate::balance::{State, StoredPlan, config_record};
 use crate::configs::flags::DRAINING;
+use crate::partitions::is_replica_lost;
 
 const DISPLACED: &str = "quorate.heal.displaced";
 const RESUME: &str = "quorate.heal.resume";
@@ -32,7 +33,7 @@ pub struct Memory {
     /// The drain to plan again.
     pub resume: Option<Drain>,
     /// The brokers whose healing an operator has stopped, until they work again.
-    pub(super) declined: BTreeSet<i32>,
+    pub(in crate::balance) declined: BTreeSet<i32>,
 }
 
 impl Memory {
@@ -86,9 +87,7 @@ impl Memory {
         self.displaced.retain(|it| !it.starts_with("heal:"));
         self.displaced.insert(0, label(plan));
         self.displaced.truncate(MAX_DISPLACED);
-        if plan.heals() && State::read(metadata) == State::Paused {
-            self.declined.extend(plan.moves.iter().flat_map(Move::donors));
-        } else if !plan.heals() {
+        if !plan.heals() {
             self.resume = rate.filter(|_| plan.kind == "drain").map(|rate| Drain {
                 brokers: drained(metadata, plan),
                 rate,
@@ -98,14 +97,24 @@ impl Memory {
     }
 
     /// Notes the end of a plan. What an operator has cancelled or replaced does not start again.
-    pub(in crate::balance) fn on_removal(&mut self, plan: &StoredPlan, state: State) {
+    pub(in crate::balance) fn on_removal(&mut self, metadata: &Metadata, plan: &StoredPlan) {
         if self.displaced.contains(&label(plan)) {
-            self.displaced.retain(|it| !it.starts_with("heal:"));
-        } else if !plan.heals() {
-            (self.displaced, self.resume) = (Vec::new(), None);
-        } else if state == State::Cancelled {
-            self.declined.extend(plan.moves.iter().flat_map(Move::donors));
-            self.resume = None;
+            return self.displaced.retain(|it| !it.starts_with("heal:"));
+        }
+        let is_cancelled = State::read(metadata) == State::Cancelled;
+        self.displaced.retain(|_| plan.heals());
+        self.resume.take_if(|_| is_cancelled || !plan.heals());
+        for it in plan.moves.iter().filter(|_| is_cancelled && plan.repairs()) {
+            let Some(partition) = metadata.partition(it.id) else { continue };
+            let donors = it
+                .donors()
+                .filter(|id| partition.replicas().contains(id))
+                .filter_map(|id| metadata.broker(id));
+            self.declined.extend(
+                donors
+                    .filter(|it| it.is_fenced() || is_replica_lost(metadata, partition, it.id()))
+                    .map(|it| it.id()),
+            );
         }
     }
 }

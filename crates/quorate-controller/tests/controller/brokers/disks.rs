@@ -38,6 +38,7 @@ impl Host {
             }
             (it.log_dir, topic.name) = (number.to_string(), "t".into());
             (it.total_bytes, it.usable_bytes, it.topics) = (total * 1000, free * 1000, vec![topic]);
+            it.error_code = if *total < 0 { 56 } else { 0 };
             response.results.push(it);
         }
         response
@@ -289,4 +290,43 @@ fn a_drain_does_not_wait_for_a_lost_replica_and_skips_a_move_that_loses_its_new_
     fail_directory(&mut c, 4);
     c.pass(5, &ALL);
     assert_eq!((c.moving(), c.status().skipped), (vec![1, 2, 3], 1));
+}
+
+#[test]
+fn small_replicas_leave_space_for_a_later_large_one_and_empty_ones_are_spread() {
+    for (sizes, expected) in [([20, 20, 20, 140], "1101"), ([0; 4], "1011")] {
+        let (mut c, hosts) = cluster(&[100, 200]);
+        hosts.get(1).replicas = (0..).zip(sizes.map(|it| (0, it))).collect();
+        drain(&mut c);
+        assert_eq!(
+            (c.moving().len(), &*String::from_iter(hosts.get(4).choices.values().cloned())),
+            (4, expected)
+        );
+    }
+}
+
+#[test]
+fn the_last_working_directory_is_chosen_too_and_a_replica_that_never_appears_is_given_up() {
+    let (mut c, hosts) = cluster(&[-1, 200]);
+    drain(&mut c);
+    assert_eq!(hosts.get(4).choices[&0], "1");
+    hosts.get(4).replicas.insert(0, (1, 5));
+    c.pass(200, &ALL);
+    assert_eq!((c.moving(), c.status().skipped), (vec![0], 3));
+}
+
+#[test]
+fn healing_names_a_missing_permission_and_a_broker_that_is_no_longer_readable() {
+    let ((mut c, hosts), live) = (cluster(&[20, 500]), [1, 2, 4]);
+    hosts.get(4).refuses = true;
+    c.pass(90, &live);
+    assert!(c.status().problem.contains("has moved nothing"), "{:?}", c.status());
+    c.pass(60, &live);
+    assert!(c.status().problem.contains("needs ALTER"), "{:?}", c.status());
+    hosts.get(4).is_silent = true;
+    c.pass(70, &live);
+    assert!(c.status().problem.contains("can no longer read the disks of brokers [4]"));
+    c.set(&plan(c.latest(), &[&[1, 2, 4]], |it| it.brokers[3].capacity = Some(1000)));
+    c.pass(8, &live);
+    assert_eq!(c.moving(), [0], "a command has read the broker since");
 }

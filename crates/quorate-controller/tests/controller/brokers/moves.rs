@@ -415,6 +415,14 @@ fn healing_leaves_a_drain_of_the_dead_broker_and_a_paused_healing_alone() {
     store_drain(&mut c, 4);
     c.pass(200, &[1, 2, 3]);
     assert_eq!((&*c.status().kind, c.status().notes), ("drain", vec![]));
+    for (state, expected) in
+        [(State::Paused, "paused"), (State::running(0), "running"), (State::Cancelled, "")]
+    {
+        c.set_state(state, &[1, 2, 3]);
+        c.failover();
+        c.pass(200, &[1, 2, 3]);
+        assert_eq!(c.status().state, expected);
+    }
     let mut c = healing();
     c.pass(80, &[1, 2, 3]);
     c.set_state(State::Paused, &[1, 2, 3]);

@@ -59,6 +59,7 @@ pub(super) struct Disks {
     now: Micros,
     /// Whether each broker's directories are on one volume.
     is_shared: bool,
+    is_busy: bool,
     data: BTreeMap<PartitionKey, Data>,
     volumes: BTreeMap<(i32, Uuid), Volume>,
     copies: BTreeMap<(i32, PartitionKey), NewReplica>,
@@ -74,6 +75,7 @@ impl Disks {
             events: channel(),
             now: 0,
             is_shared: random.percent(25),
+            is_busy: random.percent(40),
             data,
             volumes,
             copies,
@@ -178,7 +180,11 @@ impl Cluster {
             disks.data.entry(*key).or_insert_with(|| Data {
                 created,
                 initial: self.random.pick(&[100, 1000, 1000, 5000, 20_000, 60_000]),
-                writes: self.random.pick(&[0, 0, 0, 0, 0, 0, 100, 100, 1700, 1700, 1700, 5000]),
+                writes: self.random.pick(if disks.is_busy {
+                    &[1900, 1900, 1900, 5000]
+                } else {
+                    &[0, 0, 0, 100]
+                }),
             });
         }
         for index in 0..self.brokers.len() {
@@ -208,7 +214,7 @@ impl Cluster {
         let sharing = if disks.is_shared { self.settings.directories as u64 } else { 1 };
         for id in BTreeSet::from_iter(broker.directories().into_iter().map(|it| disks.volume(it))) {
             let volume = disks.volumes.entry((broker.id, id)).or_insert_with(|| Volume {
-                free: self.random.pick(&[1000, 60_000, 90_000, 120_000, 900_000])
+                free: self.random.pick(&[1000, 60_000, 120_000, 900_000, 900_000])
                     + (sharing - 1) * BALLAST / 9,
                 filled_from: self.random.pick(&[0, 10 * SECOND, Micros::MAX, Micros::MAX]),
             });
@@ -219,6 +225,12 @@ impl Cluster {
             if is_quiet {
                 volume.free = 1 << 40;
             } else if volume.filled_from <= self.now && broker.is_serving() {
+                // It takes most of the space at once while a move runs, and the rest slowly.
+                if disks.copies.iter().any(|((owner, _), it)| {
+                    (*owner, it.volume) == (broker.id, id) && !it.is_complete
+                }) {
+                    volume.free = volume.free.min(5 * (RATE + FOREIGN_RATE));
+                }
                 volume.free = volume.free.saturating_sub(FOREIGN_RATE * elapsed / SECOND);
             }
         }
@@ -318,9 +330,10 @@ impl Cluster {
                 it.adding.contains(id) && it.leader != NO_LEADER && disks.is_copying(*id, **key)
             });
             let others: u64 = others.map(|(key, _)| writes(key)).sum();
-            ensure(others == 0 || writes(&key) == 0 || others + writes(&key) < RATE, || {
-                format!("with {key:?}, the writes to broker {id}'s moves exceed the rate")
-            })
+            ensure(
+                others == 0 || writes(&key) == 0 || others + writes(&key) < RATE * 9 / 10,
+                || format!("with {key:?}, the writes to broker {id}'s moves use up the rate"),
+            )
         })
     }
 }

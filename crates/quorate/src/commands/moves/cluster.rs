@@ -155,7 +155,7 @@ impl Cluster {
             .into_iter()
             .filter_map(|topic| plan.throttle(&metadata, topic, std::iter::empty()));
         Vec::from_iter(lists).chunks(MAX_ENTRIES).try_for_each(|lists| self.alter(lists, false))?;
-        self.alter(&plan.removal(&metadata), false)
+        self.alter(&plan.removal(&metadata, plan.heals()), false)
     }
 }
 
