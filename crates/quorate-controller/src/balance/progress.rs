@@ -66,6 +66,8 @@ pub(super) struct Progress {
     pub(super) absent_receivers: BTreeSet<i32>,
     /// The receivers at which a move that can catch up waits for its turn.
     pub(super) queued: BTreeSet<i32>,
+    /// The receivers of running moves whose writes are not known yet, as after a failover.
+    pub(super) unmeasured: BTreeSet<i32>,
     pub(super) largest: Largest,
     pub(super) alarm: Option<String>,
     /// The brokers at which an under-replicated partition waits for its turn.

@@ -181,6 +181,7 @@ impl Executor {
         }
         let since = self.active.get(&it.id).map_or(turn.now(), |it| it.0);
         self.pass.add_running(turn.latest(), it, turn.now().since(since));
+        self.pass.unmeasured.extend(it.receivers().filter(|_| visit.awaits_size()));
         let is_unwatched = |id: &i32| {
             matches!(visit.readings.of(turn, *id), Reading::Silent)
                 && visit.readings.sizes.0.contains_key(id)
@@ -293,8 +294,8 @@ impl Executor {
         let yields = (!is_urgent && it.receivers().chain([leader]).any(|id| previous.urgent.contains(&id)))
             // A move that cannot catch up would keep its receivers from all others.
             || (!can_finish(it.writes, self.status.rate.unsigned_abs()) && it.receivers().any(|id| previous.queued.contains(&id)));
-        let awaits_size = it.receivers().next().is_some()
-            && matches!(readings.of(turn, leader), Reading::Awaited);
+        let awaits_size =
+            it.receivers().any(|id| visit.awaits_size() || previous.unmeasured.contains(&id));
         if yields || awaits_size || pass.is_busy(it, leader) || self.changes >= MAX_CHANGES {
             return Err(Wait::Turn);
         }
@@ -370,6 +371,11 @@ impl Visit<'_, '_, '_> {
     fn log(&self, event: &str) {
         let (turn, topic, Move { from, to, id, .. }) = (self.turn, self.topic, self.it);
         audit!(turn, topic, partition = id.index, ?from, ?to, "{event}");
+    }
+
+    fn awaits_size(&self) -> bool {
+        let leader = self.partition.leader();
+        leader != NO_LEADER && matches!(self.readings.of(self.turn, leader), Reading::Awaited)
     }
 
     fn has_lost_directory(&self, id: i32) -> bool {

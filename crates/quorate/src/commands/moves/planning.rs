@@ -85,8 +85,7 @@ impl Options {
         let mut cluster = Cluster::connect(controllers, self.flags.timeout)?;
         let is_old = !self.dry_run && check_idle(&cluster)?;
         let metadata = cluster.metadata()?;
-        let (mut layout, mut warnings) = task.layout(&metadata, self.min_isr.map(usize::from))?;
-        scope.apply(&mut layout)?;
+
         let negligible = (!scope.traffic).then_some(self.rate / 1000);
         let survey = self
             .flags
@@ -94,6 +93,10 @@ impl Options {
             .are_given()
             .then(|| self.flags.brokers.measure(&metadata, negligible))
             .transpose()?;
+        // Topics may have been created during the measurement.
+        let metadata = cluster.metadata()?;
+        let (mut layout, mut warnings) = task.layout(&metadata, self.min_isr.map(usize::from))?;
+        scope.apply(&mut layout)?;
         let sizes = survey.as_ref().map(|it| it.sizes.clone()).unwrap_or_default();
         sizes.apply(&mut layout);
         if survey.is_none() {
