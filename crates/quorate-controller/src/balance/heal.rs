@@ -9,6 +9,7 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::time::Duration;
 
 use quorate_core::Instant;
+use quorate_metadata::Metadata;
 use quorate_wire::metadata::ConfigRecord;
 use tracing::warn;
 
@@ -16,11 +17,12 @@ use self::job::{Job, Outcome};
 pub use self::memory::Memory;
 use super::executor::Executor;
 use super::readings::{Reading, Readings};
-use super::{Move, State};
+use super::{Move, Stage, State};
 use crate::audit::audit;
 use crate::brokers::Brokers;
 use crate::configs::{flags, min_insync_replicas};
 use crate::health::is_starting;
+use crate::partitions::is_replica_lost;
 use crate::turn::Turn;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -304,6 +306,8 @@ impl Healer {
                 return Some(self.displace(turn, it, memory));
             }
             (Some(Ok(mut plan)), None) => {
+                plan.moves.retain(|it| is_still_needed(turn.latest(), it));
+                plan.moves.first()?;
                 audit!(WARN: turn, brokers = ?ids, "rebuilding the replicas of dead brokers");
                 self.planned = brokers;
                 self.heal_failure.take_if(|_| !self.was_futile);
@@ -338,4 +342,13 @@ impl Healer {
         self.next_attempt = turn.now();
         vec![State::Cancelled.record()]
     }
+}
+
+/// A client may have moved the partition, or its broker may have returned, during the planning.
+fn is_still_needed(latest: &Metadata, it: &Move) -> bool {
+    let Some(partition) = latest.partition(it.id) else { return false };
+    let is_lost = |id| {
+        latest.broker(id).is_some_and(|it| it.is_fenced()) || is_replica_lost(latest, partition, id)
+    };
+    it.stage(Some(partition)) == Stage::Pending && it.donors().any(is_lost)
 }
