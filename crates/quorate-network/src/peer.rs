@@ -87,6 +87,8 @@ struct Link {
     address: SocketAddr,
     /// Whether the latest request for the leader found none here.
     missed_leader: bool,
+    /// Whether the search for a leader has led here, and so perhaps to another node.
+    is_from_search: bool,
     /// The correlation id of a Fetch whose latest response was a push.
     stream: Option<i32>,
     _open: Open,
@@ -222,6 +224,12 @@ impl Peer {
         let deadline = began + self.settings.config.request_timeout;
         let endpoint = &outgoing.endpoint;
         self.link.take_if(|link| link.endpoint != *endpoint);
+        let recipient = Recipient::of(&outgoing.request);
+        self.link.take_if(|link| {
+            recipient == Recipient::Voter(self.to)
+                && (link.missed_leader || link.is_from_search)
+                && self.shared.found.get(self.to).is_some_and(|found| found != link.address)
+        });
         self.trouble.take_if(|trouble| trouble.endpoint != *endpoint);
         let settings = self.settings.clone();
         let dialer = settings.dialer(endpoint, deadline);
@@ -260,9 +268,9 @@ impl Peer {
             };
             self.use_connection(endpoint, opened);
         }
-        let recipient = Recipient::of(&outgoing.request);
         if recipient == Recipient::Leader && self.link.as_ref().is_some_and(|it| it.missed_leader) {
-            self.switch_address(dialer, outgoing, began).await;
+            let has_switched = self.switch_address(dialer, outgoing, began).await;
+            self.link.iter_mut().for_each(|it| it.is_from_search |= has_switched);
         }
         loop {
             let response = match (self.exchange(outgoing, deadline).await, &self.link) {
@@ -294,6 +302,7 @@ impl Peer {
             proven: false,
             address: opened.1,
             missed_leader: false,
+            is_from_search: false,
             stream: None,
             _open: self.shared.traffic.open(),
         });

@@ -263,6 +263,17 @@ impl Fake {
                 bytes.extend_from_slice(&[0, 0xff, 0xff]);
                 Some(bytes)
             }
+            Manner::Refuse if api == ApiKey::Fetch => {
+                let refusal = quorate_wire::message::FetchResponse {
+                    error_code: INCONSISTENT_CLUSTER_ID,
+                    ..Default::default()
+                };
+                Some(
+                    wire_frame(api, header.request_api_version, header.correlation_id, &refusal)
+                        .unwrap()
+                        .concat(),
+                )
+            }
             Manner::Refuse => Some(vote(
                 id,
                 &VoteResponse { error_code: INCONSISTENT_CLUSTER_ID, ..Default::default() },
@@ -585,4 +596,46 @@ async fn a_fetch_response_that_keeps_arriving_outlasts_the_request_timeout() {
     }
     send(&mut stream, rest).await;
     assert!(matches!(sender.answer().await, (_, Ok(Response::Fetch(_)))));
+}
+
+#[tokio::test]
+async fn a_vote_goes_to_a_found_voter_after_the_search_for_a_leader_has_reached_another_node() {
+    let ((port, _reserved), (seen, mut at_other)) = (reserve_port(), mpsc::unbounded_channel());
+    for (host, manner, seen) in [
+        ("127.0.0.2", Manner::Refuse, seen),
+        ("127.0.0.3", Manner::Answer, mpsc::unbounded_channel().0),
+    ] {
+        let (listener, (connections, requests)) =
+            (TcpListener::bind((host, port)).await.unwrap(), Default::default());
+        let fake = Fake {
+            manner,
+            vote_versions: (0, 2),
+            api_versions_max: 4,
+            connections,
+            requests,
+            seen,
+        };
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                tokio::spawn(fake.clone().serve(stream));
+            }
+        });
+    }
+    let resolver = Resolver::new(|_| Ok([2, 3].map(|it| ([127, 0, 0, it], 0).into()).into()));
+    let (peers, events) =
+        Peers::with_resolver(PeersConfig::new("raft-client-1", CLUSTER), resolver);
+    let mut sender = Sender { peers, events, next: 0 };
+    let Request::Vote(mut named) = vote(2, true) else { unreachable!() };
+    named.voter = Some(quorate_core::ids::ReplicaKey::new(NodeId(2), None));
+    let named = Request::Vote(named);
+    for (id, request) in [(2, fetch(0)), (-2, named.clone()), (2, named)] {
+        while at_other.try_recv().is_ok() {}
+        sender.send_to(
+            &Destination { id: NodeId(id), endpoint: Endpoint::new("pods.invalid", port) },
+            request,
+        );
+        let is_vote = sender.next > 1;
+        assert_eq!(sender.answer().await.1.is_ok(), is_vote);
+    }
+    assert_eq!(at_other.try_recv().ok(), None, "that node would raise wrong-address");
 }
