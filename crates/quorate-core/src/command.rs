@@ -46,6 +46,8 @@ pub enum Command {
     },
     /// An acknowledgement in a stream. It gets no response.
     Acknowledge(FetchRequest),
+    /// Like `BeginRead`, but the round does not wait for those in flight.
+    BeginOverlappingRead,
 }
 
 /// The immediate result of a [`Command`]. All later effects are in the [`Output`].
@@ -75,7 +77,8 @@ impl Replica {
                 self.on_acknowledgement(cx, request);
                 self.finish(cx, false);
             }
-            Command::BeginRead => return self.start_read(),
+            Command::BeginRead => return self.start_read(false),
+            Command::BeginOverlappingRead => return self.start_read(true),
             Command::ReadIndex { epoch, index } => return self.note_read_index(epoch, index),
             Command::BeginTransfer { to, timeout } => {
                 let refusal = self.start_transfer(now, to, timeout).err();

@@ -37,7 +37,18 @@ pub(crate) struct Identities {
     duplicates: BTreeMap<NodeId, (Instant, Instant)>,
 }
 
-/// Hashes only `claims`. The other fields only raise alarms and do not affect the protocol.
+impl Identities {
+    /// Whether two processes may be running as this voter.
+    pub(crate) fn suspects(&self, voter: NodeId) -> bool {
+        self.claims.contains_key(&voter)
+            || self
+                .regressions
+                .get(&voter)
+                .is_some_and(|(_, count)| *count >= REGRESSIONS_OF_A_COPY)
+    }
+}
+
+/// Hashes only `claims`. The other fields only raise alarms, or cause a round for a read.
 impl core::hash::Hash for Identities {
     fn hash<H: core::hash::Hasher>(&self, state: &mut H) {
         self.claims.hash(state);

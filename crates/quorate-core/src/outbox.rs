@@ -11,7 +11,8 @@
 //! | The leader's own count towards the high watermark | Its log | `Log::durable_end` |
 //!
 //! Each destination has at most one request in flight (KIP-595). At most one Fetch or FetchSnapshot
-//! is in flight overall, because two responses could append the same offsets twice.
+//! is in flight overall, because two responses could append the same offsets twice. Only the
+//! rounds of `read.rs` can overlap, and the outbox then tracks the latest.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -233,6 +234,10 @@ impl Outbox {
         let id = CorrelationId(self.last_correlation);
         self.slots.insert(to.id, Slot::Awaiting { id, kind, timeout, sent: None, stream: None });
         self.send_after(cx, after, Message::Request { to, id, request });
+    }
+
+    pub(crate) fn last_request(&self) -> CorrelationId {
+        CorrelationId(self.last_correlation)
     }
 
     fn send_after(&mut self, cx: &mut Context<'_>, write: WriteId, message: Message) {

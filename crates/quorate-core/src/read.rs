@@ -5,18 +5,36 @@
 //! before the read. These responses do not count for check-quorum, because a voter whose disk is
 //! stuck still sends them.
 //!
+//! With up to three voters, the request of a follower can take the place of the round.
+//!
 //! Differs from Kafka, which has no linearizable reads.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::hash::{Hash, Hasher};
 
 use crate::command::Reply;
 use crate::guard::Permission;
 use crate::ids::{Epoch, NodeId, Offset, ReplicaKey};
-use crate::outbox::Context;
+use crate::io::CorrelationId;
+use crate::outbox::{Completed, Context, RequestKind};
 use crate::replica::Replica;
 use crate::role::Role;
 use crate::voters::VoterSet;
+
+/// The number of rounds or ReadIndex requests that can be in flight to one node.
+#[doc(hidden)]
+pub const MAX_IN_FLIGHT: usize = 32;
+
+/// The state of a voter when it created a ReadIndex request.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Requester {
+    pub key: ReplicaKey,
+    pub epoch: Epoch,
+    pub leader: NodeId,
+    pub log_end: Offset,
+}
 
 /// Stands for all reads that began before it was issued. See [`Replica::begin_read`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -48,15 +66,31 @@ pub(crate) struct Rounds {
     sent: u64,
     /// The latest round that a majority has accepted.
     confirmed: u64,
+    /// Whether the next step also sends the round to voters that have one in flight.
+    overlaps: bool,
     voters: BTreeMap<NodeId, VoterRounds>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct VoterRounds {
     key: ReplicaKey,
-    /// The round that this voter confirms by accepting its one request in flight.
-    sent: u64,
+    /// The requests without a response, oldest first.
+    sent: Vec<Sent>,
     accepted: u64,
+}
+
+/// A request, and the round that a voter confirms by accepting it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Sent {
+    id: CorrelationId,
+    round: u64,
+}
+
+/// Omits the id, like the hash of the outbox.
+impl Hash for Sent {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.round.hash(state);
+    }
 }
 
 impl Rounds {
@@ -79,17 +113,37 @@ impl Rounds {
         self.voters.get(&key.id).filter(|voter| voter.key == key).map_or(0, |voter| voter.accepted)
     }
 
-    /// Counts the response to the request that was in flight to this voter.
-    pub(crate) fn on_accepted(&mut self, key: ReplicaKey) {
-        if let Some(voter) = self.voters.get_mut(&key.id).filter(|voter| voter.key == key) {
-            voter.accepted = voter.sent;
+    /// Counts a response for the round of its own request, which covers the earlier requests.
+    pub(crate) fn on_accepted(&mut self, key: ReplicaKey, id: CorrelationId) {
+        if let Some(voter) = self.voters.get_mut(&key.id).filter(|voter| voter.key == key)
+            && let Some(place) = voter.sent.iter().position(|sent| sent.id == id)
+        {
+            voter.accepted = voter.sent[place].round;
+            voter.sent.drain(..=place);
         }
     }
 
-    fn on_sent(&mut self, key: ReplicaKey) {
+    /// Records a request. `is_alone` says that the earlier ones to this voter have ended.
+    pub(crate) fn on_sent(&mut self, key: ReplicaKey, id: CorrelationId, is_alone: bool) {
+        if self.requested == 0 {
+            return;
+        }
         self.sent = self.requested;
-        let accepted = self.accepted_by(key);
-        self.voters.insert(key.id, VoterRounds { key, sent: self.sent, accepted });
+        let (round, voter) = (self.sent, self.voter(key));
+        if is_alone {
+            voter.sent.clear();
+        }
+        voter.sent.push(Sent { id, round });
+    }
+
+    /// A voter's entry. Another directory inherits nothing.
+    fn voter(&mut self, key: ReplicaKey) -> &mut VoterRounds {
+        let new = || VoterRounds { key, sent: Vec::new(), accepted: 0 };
+        let voter = self.voters.entry(key.id).or_insert_with(new);
+        if voter.key != key {
+            *voter = new();
+        }
+        voter
     }
 
     /// Advances `confirmed`. Like a commit, this needs a majority of the latest voter set, which
@@ -108,8 +162,9 @@ impl Rounds {
 }
 
 impl Replica {
-    pub(crate) fn start_read(&mut self) -> Reply {
+    pub(crate) fn start_read(&mut self, overlaps: bool) -> Reply {
         let Role::Leader(leader) = &mut self.role else { return Reply::Declined };
+        leader.rounds.overlaps = overlaps;
         let round = leader.rounds.join_next();
         Reply::Read(ReadTicket { epoch: self.epoch, round, index: self.high_watermark })
     }
@@ -129,6 +184,52 @@ impl Replica {
         }
     }
 
+    /// Describes this follower for a ReadIndex request that it creates now, unless it may be unaware
+    /// of a vote that was cast in its name.
+    #[doc(hidden)]
+    pub fn requester(&self) -> Option<Requester> {
+        let Role::Follower(role) = &self.role else { return None };
+        let knows_votes = !self.has_guard(|_| true)
+            && self.voters.kraft_version().is_reconfigurable()
+            && self.voters.is_own_entry_current();
+        (knows_votes && self.log.last_epoch() == self.epoch).then(|| Requester {
+            key: self.config.key(),
+            epoch: self.epoch,
+            leader: role.leader,
+            log_end: self.log.end(),
+        })
+    }
+
+    /// Returns the index for the reads of this request alone, if its sender and this leader are a
+    /// majority. Otherwise they need a round.
+    #[doc(hidden)]
+    pub fn index_for(&self, sender: &Requester) -> Option<Offset> {
+        let Role::Leader(leader) = &self.role else { return None };
+        let (me, voters) = (self.config.key(), self.voters.voters());
+        let follows = (sender.epoch, sender.leader) == (self.epoch, me.id)
+            && sender.log_end <= self.log.end();
+        let is_voter = sender.key.id != me.id && voters.contains(&sender.key);
+        let is_majority = is_voter && voters.contains(&me) && voters.majority() <= 2;
+        let is_original = self.voters.voters_offset().is_some_and(|at| at < sender.log_end)
+            && !leader.identities.suspects(sender.key.id);
+        self.high_watermark.filter(|_| follows && is_majority && is_original)
+    }
+
+    /// Finds a request that is in flight ahead of the one that the outbox tracks.
+    pub(crate) fn earlier_round(&self, id: CorrelationId) -> Option<Completed> {
+        let Role::Leader(leader) = &self.role else { return None };
+        let has_id = |voter: &NodeId| self.rounds_in_flight(*voter).iter().any(|it| it.id == id);
+        let by = leader.rounds.voters.keys().copied().find(has_id)?;
+        Some(Completed { by, kind: RequestKind::BeginQuorumEpoch, sent: None, stream: None })
+    }
+
+    /// The requests to a voter. All of them end when the latest one ends, or when one fails.
+    fn rounds_in_flight(&self, voter: NodeId) -> &[Sent] {
+        let Role::Leader(leader) = &self.role else { return &[] };
+        let sent = leader.rounds.voters.get(&voter).map_or(&[][..], |voter| &voter.sent);
+        if sent.last().is_some_and(|latest| self.outbox.awaits(latest.id)) { sent } else { &[] }
+    }
+
     pub(crate) fn note_read_index(&mut self, epoch: Epoch, index: Offset) -> Reply {
         match &mut self.role {
             Role::Follower(role) if epoch == self.epoch && index > self.committed => {
@@ -145,24 +246,26 @@ impl Replica {
     }
 
     /// Sends the pending round to each voter that has no request in flight, so that a silent voter
-    /// delays nothing.
+    /// delays nothing. An overlapping round also goes to the others.
     pub(crate) fn run_rounds(&mut self, cx: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else { return };
         let (me, voters) = (self.config.key(), self.voters.voters());
         leader.rounds.count(me, voters);
+        let overlaps = core::mem::take(&mut leader.rounds.overlaps);
+        let Role::Leader(leader) = &self.role else { return };
         let rounds = &leader.rounds;
         let is_needed = |key: &ReplicaKey| {
             let is_awaited = leader.transfer.as_ref().is_some_and(|it| it.awaits(*key, rounds));
             is_awaited || (rounds.is_pending() && rounds.accepted_by(*key) < rounds.requested)
         };
-        let ready = voters.ids().filter(|id| *id != me.id && self.outbox.is_ready(*id));
+        let has_capacity = |id: NodeId| {
+            self.outbox.is_ready(id)
+                || overlaps && (1..MAX_IN_FLIGHT).contains(&self.rounds_in_flight(id).len())
+        };
+        let ready = voters.ids().filter(|id| *id != me.id && has_capacity(*id));
         let keys: Vec<_> = ready.filter_map(|id| voters.key(id)).filter(is_needed).collect();
         for key in keys {
-            if self.send_begin_quorum_epoch(cx, key.id)
-                && let Role::Leader(leader) = &mut self.role
-            {
-                leader.rounds.on_sent(key);
-            }
+            self.send_begin_quorum_epoch(cx, key.id);
         }
     }
 

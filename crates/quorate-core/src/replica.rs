@@ -447,7 +447,7 @@ impl Replica {
 
     /// Whether the response to this request is still expected. A role change cancels requests.
     pub fn awaits(&self, id: CorrelationId) -> bool {
-        self.outbox.awaits(id)
+        self.outbox.awaits(id) || self.earlier_round(id).is_some()
     }
 
     /// The current voter set.

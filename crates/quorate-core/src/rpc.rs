@@ -89,8 +89,8 @@ impl Replica {
     ) {
         // Ignore the response if its request timed out or was sent in an earlier role.
         let open = id.open_fetch();
-        let Some(Completed { by: from, kind, sent, stream }) = self.outbox.take(open.unwrap_or(id))
-        else {
+        let completed = self.outbox.take(open.unwrap_or(id)).or_else(|| self.earlier_round(id));
+        let Some(Completed { by: from, kind, sent, stream }) = completed else {
             return;
         };
         if let Ok(Response::TopLevel(REJECTION)) | Err(Unreachable::TopLevel(REJECTION)) = response
@@ -119,7 +119,7 @@ impl Replica {
                         self.on_vote_response(cx, from, response)
                     }
                     (RequestKind::BeginQuorumEpoch, Response::BeginQuorumEpoch(response)) => {
-                        self.on_begin_quorum_epoch_response(cx, from, &response)
+                        self.on_begin_quorum_epoch_response(cx, (from, id), &response)
                     }
                     (RequestKind::EndQuorumEpoch, Response::EndQuorumEpoch(response)) => {
                         self.on_end_quorum_epoch_response(cx, from, &response)

@@ -115,6 +115,10 @@ pub struct DriverConfig {
     /// The pool from which this node, while it leads, replaces dead voters.
     #[doc(hidden)]
     pub voter_policy: Option<VoterPolicy>,
+    /// Whether the requests for reads overlap, and their sender counts. The transport must then let
+    /// BeginQuorumEpoch and ReadIndex requests finish, although newer ones follow.
+    #[doc(hidden)]
+    pub has_fast_reads: bool,
 }
 
 impl DriverConfig {
@@ -129,6 +133,7 @@ impl DriverConfig {
             formatted_ms: None,
             is_retired: false,
             voter_policy: None,
+            has_fast_reads: false,
         }
     }
 }
@@ -206,6 +211,7 @@ impl<R: Replies> Driver<R> {
             formatted_ms,
             is_retired,
             voter_policy,
+            has_fast_reads,
         } = config;
         // An idle leader holds a Fetch for this long. Its response must arrive before either timeout.
         let longest_wait = core.fetch_timeout.min(core.request_timeout) / 2;
@@ -246,7 +252,7 @@ impl<R: Replies> Driver<R> {
             health: HealthState::new(limits, loss, now),
             service: ServiceState::default(),
             calls,
-            reads: Reads::default(),
+            reads: Reads::new(has_fast_reads),
             transfers: Transfers::default(),
             handover,
             lag,

@@ -59,6 +59,9 @@ pub(crate) const ACKNOWLEDGEMENT: i32 = 100;
 pub(crate) const PUSH: i32 = 101;
 pub(crate) const LATE_PUSH: i32 = 102;
 
+/// Added to the slot of a destination that still has an earlier round in flight.
+const SECOND_ROUND: i32 = 10;
+
 /// The result of a request.
 pub(crate) type Answer = Result<Response<Received>, Unreachable>;
 
@@ -501,16 +504,19 @@ impl Node {
                     deeds.push(Deed::Ask { slot: ACKNOWLEDGEMENT, to, request });
                 }
                 Message::Request { to, id, request } => {
+                    let overlaps = matches!(request, Request::BeginQuorumEpoch(_))
+                        && self.asked.get(&to.id.0).is_some_and(|it| self.replica.awaits(it.0));
+                    let slot = to.id.0 + if overlaps { SECOND_ROUND } else { 0 };
                     // A request may leave and be forgotten in one step, by a change of the role.
-                    if self.asked.remove(&to.id.0).is_some() {
-                        deeds.push(Deed::Forget { slot: to.id.0 });
+                    if self.asked.remove(&slot).is_some() {
+                        deeds.push(Deed::Forget { slot });
                     }
                     self.check_request(&request, false, cluster, batches)?;
                     let is_fetch =
                         matches!(&request, Request::Fetch(it) if it.offset != PROBE_OFFSET);
-                    self.asked.insert(to.id.0, (id, is_fetch));
+                    self.asked.insert(slot, (id, is_fetch));
                     let node = u8::try_from(node_at(&to.endpoint)).expect("few nodes");
-                    deeds.push(Deed::Ask { slot: to.id.0, to: node, request });
+                    deeds.push(Deed::Ask { slot, to: node, request });
                 }
                 // Nobody does anything about it.
                 Message::Response { id: TOOL, .. } => {}

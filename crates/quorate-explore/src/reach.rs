@@ -7,9 +7,10 @@ use quorate_core::guard::Guard;
 
 type Matcher = fn(&Command) -> bool;
 
-const COMMANDS: [(&str, Matcher); 10] = [
+const COMMANDS: [(&str, Matcher); 11] = [
     ("Step", |it| matches!(it, Command::Step(_))),
     ("BeginRead", |it| matches!(it, Command::BeginRead)),
+    ("BeginOverlappingRead", |it| matches!(it, Command::BeginOverlappingRead)),
     ("ReadIndex", |it| matches!(it, Command::ReadIndex { .. })),
     ("BeginTransfer", |it| matches!(it, Command::BeginTransfer { .. })),
     ("FetchProgress", |it| matches!(it, Command::FetchProgress(_))),
@@ -26,6 +27,8 @@ pub(crate) struct Reach {
     pub(crate) guards: HashSet<Guard>,
     /// Whether a replica had two pushes with records ahead of it when it left their epoch.
     pub(crate) has_late_pushes: bool,
+    /// Whether a leader had two rounds in flight to one voter after its successor had committed.
+    pub(crate) has_deposed_rounds: bool,
     accepted: [bool; COMMANDS.len()],
 }
 
@@ -49,6 +52,12 @@ impl Reach {
         let commands = COMMANDS.iter().zip(self.accepted).filter(|(_, is_accepted)| !is_accepted);
         let commands = commands.map(|((name, _), _)| format!("command {name}"));
         let pushes = (!self.has_late_pushes).then(|| "two pushes across a leader change".into());
-        guards.map(|guard| format!("guard {guard:?}")).chain(commands).chain(pushes).collect()
+        let rounds = (!self.has_deposed_rounds).then(|| "two rounds across a leader change".into());
+        guards
+            .map(|guard| format!("guard {guard:?}"))
+            .chain(commands)
+            .chain(pushes)
+            .chain(rounds)
+            .collect()
     }
 }

@@ -52,6 +52,7 @@ pub(crate) enum Injection {
     /// A recovered quorum rejects the node's request.
     Reject,
     BeginRead,
+    BeginOverlappingRead,
     /// A follower receives the confirmed read index.
     ReadIndex,
     TransferTo(u8),
@@ -152,6 +153,18 @@ pub(crate) const GUARDS: &[Scenario] = &[
     Scenario::new(
         Bound { name: "new-leader", timeouts: 3, epochs: 2, ..DELAYED },
         &[SPLIT, (0..1, Restart), (0..1, BeginRead)],
+    ),
+    // Node 2 accepts the first round, and elects node 1 before its response arrives.
+    Scenario::new(
+        Bound { name: "overlapping-rounds", ..DELAYED },
+        &[
+            SPLIT,
+            (0..1, BeginRead),
+            (0..1, Partition(0, 2)),
+            (2..3, Restart),
+            (0..1, BeginOverlappingRead),
+            (0..1, Heal(0, 2)),
+        ],
     ),
     Scenario::new(
         Bound { name: "read-index", proposals: 1, ..DELAYED },

@@ -206,7 +206,7 @@ impl World {
     /// The argument of [`Node::inject`], or `None` if the event must wait for a confirmed read.
     fn read_offset(&self, state: &State, injection: Injection) -> Option<OffsetAndEpoch> {
         match injection {
-            Injection::BeginRead => {
+            Injection::BeginRead | Injection::BeginOverlappingRead => {
                 let log = self.histories.get(state.history).committed();
                 Some(OffsetAndEpoch::new(self.batches.end(log), self.batches.last_epoch(log)))
             }

@@ -3,13 +3,16 @@
 //! A connection has one request in flight. The next request is read after the response has been
 //! written, which keeps responses in order. Invalid input closes only the connection that sent it.
 //! [`Limits`] bounds connections and memory. With TLS or SASL, a connection first passes through
-//! `login.rs`. Only a Fetch that becomes a stream has several responses; see `pushes.rs`.
+//! `login.rs`. Only a Fetch that becomes a stream has several responses; see `pushes.rs`. Only
+//! ReadIndex requests are served concurrently; see `reads.rs`.
 
 #[cfg(feature = "security")]
 mod login;
 mod pushes;
+mod reads;
 mod reply;
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,6 +23,7 @@ use quorate_core::ids::ListenerName;
 use quorate_core::message::{AddVoterRequest, Request, Via};
 use quorate_rpc::ApiKey;
 use quorate_rpc::create_snapshot::{SnapshotAnswer, SnapshotWish};
+use quorate_rpc::extension::{ExtensionApi, api_of};
 use quorate_rpc::server::{
     Decoded, RequestError, ServerContext, decode_request_with_service, encode_response,
     encode_snapshot_answer, is_forced,
@@ -349,8 +353,14 @@ impl Server {
     ) -> Result<&'static str, String> {
         let peer = caller.peer;
         let (mut known, mut audit) = (false, Audit::default());
-        let mut open = None;
+        let (mut open, mut reads) = (None, VecDeque::new());
         loop {
+            if !reads.is_empty() {
+                if !self.write_reads(&mut reads, (&mut reader, &mut stream), true).await? {
+                    return Ok(NO_ANSWER);
+                }
+                admission.set_busy(!reads.is_empty());
+            }
             if open.is_some() {
                 let io = (&mut reader, &mut stream);
                 if !self.write_pushes(&mut open, io, caller, &mut audit).await? {
@@ -383,6 +393,11 @@ impl Server {
             if open.is_some() && mark != Some(Mark::Acknowledgement) {
                 return Err("a request arrived before the response to its Fetch".to_owned());
             }
+            let is_read =
+                destination.is_none() && api_of(&frame.bytes) == Some(ExtensionApi::ReadIndex);
+            if !is_read && !self.write_reads(&mut reads, (&mut reader, &mut stream), false).await? {
+                return Ok(NO_ANSWER);
+            }
             if !known {
                 let start = admission.start(frame.bytes.clone(), &self.config.name, peer);
                 match while_connected(&mut reader, &mut stream, start).await {
@@ -409,6 +424,13 @@ impl Server {
                 open = open.or(self.pass_marked(&mut stream, (frame, mark), caller).await?);
                 known = true;
                 admission.set_busy(open.is_some());
+                continue;
+            }
+            if let Some(route) = self.service.as_ref().filter(|_| is_read) {
+                let (api, client) =
+                    (ExtensionApi::ReadIndex, route.context(&self.config.name, caller));
+                reads.push_back(route.call_extension(api, frame, &client, &self.context, drop)?);
+                known = true;
                 continue;
             }
             let (slices, budget) = match destination {
@@ -464,12 +486,12 @@ impl Server {
     ) -> Result<Option<Vec<Bytes>>, String> {
         let peer = caller.peer;
         if let Some(route) = &self.service
-            && let Some(api) = quorate_rpc::extension::api_of(&frame.bytes)
+            && let Some(api) = api_of(&frame.bytes)
         {
             let client = route.context(&self.config.name, caller);
             let log = |request| audit.on_extension(caller, request);
-            let call = route.call_extension(api, frame, &client, &self.context, log);
-            return while_connected(reader, stream, call).await.unwrap_or(Ok(None));
+            let mut call = route.call_extension(api, frame, &client, &self.context, log)?;
+            return while_connected(reader, stream, call.response()).await.unwrap_or(Ok(None));
         }
         let decoded = self.decode(frame, caller)?;
         audit.on_request(caller, &decoded);

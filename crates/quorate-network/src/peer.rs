@@ -1,36 +1,29 @@
 //! One destination: its connection, its backoff, and the request in hand.
 
+mod exchange;
+mod fetch;
+
+use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_core::ids::{Endpoint, NodeId};
 use quorate_core::io::CorrelationId;
 use quorate_core::message::{Received, Request, Response, Unreachable};
-use quorate_rpc::client::{Origin, decode_response, encode_request};
-use quorate_rpc::stream::{Mark, is_push, mark_request};
-use quorate_rpc::{ApiKey, api_of};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout, timeout_at};
-use tracing::{debug, info, warn};
+use tokio::time::{Instant, timeout};
+use tracing::{debug, warn};
 
 use crate::SecurityProtocol;
-use crate::clock::now_ms;
 use crate::connection::{Connection, Failure};
 use crate::dial::{DialSettings, Dialer};
-use crate::peers::{PeerEvent, PeersConfig, Shared};
+use crate::peers::{PeerEvent, Shared};
 use crate::rotation::{Recipient, Rotation};
 use crate::traffic::Open;
 use crate::transfer::Transfer;
 use crate::warn::Warnings;
 
-/// How long the answer to a request that nobody waits for any more may take before the connection is
-/// given up. A Fetch may be held on purpose; everything else is answered at once, and a new connection
-/// costs three round trips.
-const FETCH_GRACE: Duration = Duration::from_millis(20);
-const GRACE: Duration = Duration::from_millis(250);
 /// How long a replica's connection stays in place after no other address of its name was usable.
 const SWITCH_PAUSE: Duration = Duration::from_secs(1);
 
@@ -51,6 +44,25 @@ pub(crate) struct Outgoing {
     pub(crate) endpoint: Endpoint,
     pub(crate) request: Request,
     pub(crate) offers_stream: bool,
+}
+
+impl Outgoing {
+    /// Whether this is a further round of confirmation, which is sent behind `earlier`.
+    fn overlaps(&self, earlier: &Outgoing) -> bool {
+        matches!(self.request, Request::BeginQuorumEpoch(_))
+            && (&self.endpoint, &self.request) == (&earlier.endpoint, &earlier.request)
+    }
+
+    fn replaces(&self, earlier: &Outgoing) -> bool {
+        self.number > earlier.number && !self.overlaps(earlier)
+    }
+}
+
+/// A request that was sent before the response to the previous one.
+struct Overlapping {
+    outgoing: Outgoing,
+    correlation: i32,
+    deadline: Instant,
 }
 
 /// The latest acknowledgement, with the id of its Fetch.
@@ -91,6 +103,8 @@ struct Link {
     is_from_search: bool,
     /// The correlation id of a Fetch whose latest response was a push.
     stream: Option<i32>,
+    /// Oldest first. If the connection is lost, only the newest is sent again.
+    overlapping: VecDeque<Overlapping>,
     _open: Open,
 }
 
@@ -111,16 +125,6 @@ enum End {
     Failed(Failure),
     /// A newer request has come.
     Superseded,
-}
-
-/// What came of waiting for an answer.
-enum Talked {
-    InTime(Result<Bytes, Failure>),
-    /// A newer request came, or none will; the answer may have come a little later.
-    Superseded {
-        forgotten: bool,
-        late: bool,
-    },
 }
 
 impl Peer {
@@ -184,9 +188,13 @@ impl Peer {
 
     /// Waits for a request; meanwhile notices that the peer ends an idle connection.
     async fn next(&mut self) -> Option<Outgoing> {
+        if let Some(sent) = self.link.as_ref().and_then(|link| link.overlapping.front()) {
+            self.begun = sent.outgoing.number;
+            return Some(sent.outgoing.clone());
+        }
         loop {
             let begun = self.begun;
-            let newest = newer_than(&mut self.newest, begun);
+            let newest = wait_for(&mut self.newest, |it| it.number > begun);
             let ended = match &mut self.link {
                 None => {
                     let outgoing = newest.await?;
@@ -233,7 +241,7 @@ impl Peer {
         self.trouble.take_if(|trouble| trouble.endpoint != *endpoint);
         let settings = self.settings.clone();
         let dialer = settings.dialer(endpoint, deadline);
-        if let Some(link) = &mut self.link {
+        if let Some(link) = self.link.as_mut().filter(|link| link.overlapping.is_empty()) {
             let due = link.connection.renew_at;
             if !dialer.renew(&mut link.connection).await {
                 self.shared.traffic.failed_renewals.add(1);
@@ -251,11 +259,15 @@ impl Peer {
             let open = async {
                 let mut addresses = dialer.resolve().await?;
                 self.rotation.sort(&mut addresses);
-                let found = self.shared.found.get(self.to);
-                addresses.sort_by_key(|address| {
-                    Some(*address) != found || !self.rotation.is_due(*address, began)
-                });
-                dialer.open_at(addresses, &mut self.rotation).await
+                // The rotation also penalizes an attempt that a newer request has only interrupted.
+                let found = self.shared.found.get(self.to).filter(|it| addresses.contains(it));
+                addresses.sort_by_key(|address| Some(*address) != found);
+                let opened = dialer.open_at(addresses, &mut self.rotation).await;
+                if let Some(found) = found.filter(|it| !opened.as_ref().is_ok_and(|at| at.1 == *it))
+                {
+                    self.shared.found.forget(self.to, found);
+                }
+                opened
             };
             // A newer request to the same endpoint would need this very connection.
             let opened = tokio::select! {
@@ -304,6 +316,7 @@ impl Peer {
             missed_leader: false,
             is_from_search: false,
             stream: None,
+            overlapping: VecDeque::new(),
             _open: self.shared.traffic.open(),
         });
     }
@@ -349,7 +362,7 @@ impl Peer {
         let opened = tokio::select! {
             biased;
             opened = open => opened,
-            _ = newer_than(&mut self.newest, outgoing.number) => return false,
+            _ = wait_for(&mut self.newest, |it| it.replaces(outgoing)) => return false,
         };
         let endpoint = &outgoing.endpoint;
         match opened {
@@ -368,145 +381,6 @@ impl Peer {
                 false
             }
         }
-    }
-
-    /// Sends the request, unless it is an open stream, and receives the next response.
-    async fn exchange(&mut self, outgoing: &Outgoing, deadline: Instant) -> End {
-        let Some(link) = &mut self.link else { return End::Superseded };
-        if self.newest.borrow().as_ref().is_some_and(|newest| newest.number > outgoing.number) {
-            return End::Superseded;
-        }
-        let api = api_of(&outgoing.request);
-        let Some(version) = link.connection.versions.choose(api) else {
-            return End::Answered(Err(Unreachable::UnsupportedVersion));
-        };
-        let PeersConfig { client_id, cluster_id, .. } = &self.settings.config;
-        let origin = Origin { client_id, cluster_id };
-        let is_offer = outgoing.offers_stream
-            && api == ApiKey::Fetch
-            && link.connection.versions.has_streams();
-        let correlation = link.stream.unwrap_or_else(|| link.connection.correlation());
-        let encode = |request: &Request, mark: Option<Mark>| {
-            let mut slices = encode_request(request, version, correlation, &origin).ok()?;
-            mark.inspect(|mark| mark_request(&mut slices, *mark));
-            Some(slices)
-        };
-        let mut unsent = None;
-        if link.stream.is_none() {
-            unsent =
-                encode(&self.transfer.limit(&outgoing.request), is_offer.then_some(Mark::Offer));
-            if unsent.is_none() {
-                return End::Answered(Err(Unreachable::UnsupportedVersion));
-            }
-        }
-        let request_timeout = self.settings.config.request_timeout;
-        let timed_out = |_| Failure::timed_out(api.name(), request_timeout);
-        let mut on_progress = |received_bytes: usize, elapsed: Duration| {
-            self.shared.progress.send_replace(Some(outgoing.id));
-            if elapsed > request_timeout && self.warnings.admit(Warning::Slow).is_some() {
-                warn!(
-                    peer = %self.to, endpoint = %outgoing.endpoint, received_bytes, ?elapsed,
-                    "slow link: a Fetch response is taking longer than the request timeout",
-                );
-            }
-        };
-        let talked = {
-            let mut talk = pin!(async {
-                let connection = &mut link.connection;
-                let mut began = None;
-                let frame = loop {
-                    if let Some(slices) = unsent.take() {
-                        timeout_at(deadline, connection.write(&slices))
-                            .await
-                            .map_err(timed_out)??;
-                        self.shared.traffic.on_sent(&slices);
-                    }
-                    let receive = async {
-                        if api != ApiKey::Fetch {
-                            return timeout_at(deadline, connection.read(correlation))
-                                .await
-                                .map_err(timed_out)?;
-                        }
-                        timeout_at(deadline, connection.wait()).await.map_err(timed_out)??;
-                        let began = *began.get_or_insert_with(Instant::now);
-                        self.transfer
-                            .receive(connection, correlation, began, deadline, &mut on_progress)
-                            .await
-                    };
-                    tokio::select! {
-                        biased;
-                        Ok(()) = self.acknowledgements.changed(), if is_offer => {}
-                        frame = receive => break frame,
-                    }
-                    let latest = self.acknowledgements.borrow_and_update().clone();
-                    if let Some((_, Request::Fetch(mut fetch))) =
-                        latest.filter(|(id, _)| *id == outgoing.id)
-                    {
-                        // This ends the stream, so that the SASL session can be renewed.
-                        if connection.must_renew() {
-                            fetch.max_wait_ms = 0;
-                        }
-                        let request = Request::Fetch(fetch);
-                        unsent =
-                            encode(&self.transfer.limit(&request), Some(Mark::Acknowledgement));
-                    }
-                };
-                frame.inspect(|frame| {
-                    self.shared.traffic.on_received(frame);
-                    link.stream = (is_offer && is_push(frame)).then_some(correlation);
-                })
-            });
-            tokio::select! {
-                biased;
-                response = &mut talk => Talked::InTime(response),
-                newer = newer_than(&mut self.newest, outgoing.number) => {
-                    let grace = if api == ApiKey::Fetch { FETCH_GRACE } else { GRACE };
-                    let late = timeout(grace, &mut talk).await;
-                    Talked::Superseded { forgotten: newer.is_none(), late: matches!(late, Ok(Ok(_))) }
-                }
-            }
-        };
-        let frame = match talked {
-            Talked::InTime(Ok(frame)) => frame,
-            Talked::InTime(Err(failure)) => return End::Failed(failure),
-            Talked::Superseded { forgotten: true, .. } => return End::Failed(forgotten()),
-            Talked::Superseded { late, .. } => {
-                link.proven |= late;
-                // An answer that is missing is no fault of the peer's: the next request may connect at
-                // once.
-                if let Some(link) = self.link.take_if(|_| !late)
-                    && !self.to.is_replica()
-                {
-                    self.rotation.pass_over(link.address);
-                }
-                return End::Superseded;
-            }
-        };
-        let response = decode_response(api, version, frame, now_ms());
-        if let Err(Unreachable::Malformed) = response {
-            let reason = format!("malformed {} response (version {version})", api.name());
-            return End::Failed(Failure::new(Unreachable::Malformed, reason));
-        }
-        link.proven = true;
-        let rejection = match response {
-            Err(Unreachable::TopLevel(error)) | Ok(Response::TopLevel(error)) => {
-                Some(Failure::new(Unreachable::TopLevel(error), error))
-            }
-            _ => None,
-        };
-        self.shared.links.record(self.to, &outgoing.endpoint, rejection);
-        if let Some(trouble) = self.trouble.take() {
-            self.shared.denials.clear(self.to);
-            let after = trouble.since.elapsed();
-            info!(peer = %self.to, endpoint = %outgoing.endpoint, ?after, "peer is reachable again");
-        }
-        if let Err(Unreachable::TopLevel(error)) = response
-            && self.warnings.admit(Warning::Failing).is_some()
-        {
-            let endpoint = &outgoing.endpoint;
-            warn!(peer = %self.to, %endpoint, api = api.name(), %error, "peer rejected a request");
-        }
-        End::Answered(response)
     }
 
     /// Notes that there is no connection any more. One on which requests were answered may be replaced
@@ -568,19 +442,16 @@ impl Peer {
     }
 }
 
-/// The newest request, once it is newer than this one; none when the sender is gone.
-async fn newer_than(newest: &mut Newest, number: u64) -> Option<Outgoing> {
-    let is_newer = |value: &Option<Outgoing>| value.as_ref().is_some_and(|o| o.number > number);
-    newest.wait_for(is_newer).await.ok()?.clone()
+/// The newest request, once it matches; none when the sender is gone.
+async fn wait_for(newest: &mut Newest, matches: impl Fn(&Outgoing) -> bool) -> Option<Outgoing> {
+    newest.wait_for(|value| value.as_ref().is_some_and(&matches)).await.ok()?.clone()
 }
 
 /// Ends when the newest request is for another endpoint, or the sender is gone.
 async fn moved(newest: &mut Newest, endpoint: &Endpoint) -> End {
-    let has_moved =
-        |value: &Option<Outgoing>| value.as_ref().is_some_and(|o| o.endpoint != *endpoint);
-    match newest.wait_for(has_moved).await {
-        Ok(_) => End::Superseded,
-        Err(_) => End::Failed(forgotten()),
+    match wait_for(newest, |it| it.endpoint != *endpoint).await {
+        Some(_) => End::Superseded,
+        None => End::Failed(forgotten()),
     }
 }
 

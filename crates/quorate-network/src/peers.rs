@@ -103,7 +103,8 @@ pub enum PeerEvent {
 ///
 /// A connection carries one request at a time. When a newer request replaces it, the older response
 /// is awaited briefly and discarded. If it takes longer, as a parked Fetch does, the connection is
-/// replaced. On a slow link, Fetch requests are sent with a reduced `max_bytes`.
+/// replaced. On a slow link, Fetch requests are sent with a reduced `max_bytes`. Only a repeated
+/// BeginQuorumEpoch does not replace the one in flight, but is sent behind it.
 ///
 /// Each address of a host name may be another node. After a node that is not the leader has rejected
 /// a request for the leader, the next such request goes to another address. A request that names a

@@ -313,6 +313,7 @@ fn start_driver<F: FileSystem>(
     driver_config.limits.tail_bytes = config.tail_bytes;
     driver_config.formatted_ms = directory.formatted_ms();
     driver_config.voter_policy = voter_policy;
+    driver_config.has_fast_reads = true;
     let (recovered, store) = directory.into_parts();
     driver_config.is_retired = store.is_retired();
     let (driver, queue) = Driver::start(driver_config, recovered, store.reader(), wall_ms())?;

@@ -48,6 +48,9 @@ const KRAFT_VERSION: &str = "kraft.version";
 /// From this version on a client can take a feature whose minimum is 0 (KAFKA-17011).
 const ZERO_MINIMUM_SINCE: i16 = 4;
 
+/// The tag of a listener that serves the ReadIndex requests of one connection concurrently.
+const CONCURRENT_READS: u32 = 31001;
+
 /// The answer to a version that we do not know: read as version 0, with the versions that we know.
 pub(crate) fn unsupported() -> ApiVersionsResponse {
     ApiVersionsResponse {
@@ -118,6 +121,7 @@ pub(crate) fn answer(
     };
     if ours {
         response.unknown.push(crate::stream::SUPPORTED, Bytes::new());
+        response.unknown.push(CONCURRENT_READS, Bytes::new());
     }
     response
 }
@@ -152,6 +156,7 @@ pub struct Versions {
     apis: BTreeMap<i16, (i16, i16)>,
     features: BTreeMap<String, (i16, i16)>,
     has_streams: bool,
+    has_concurrent_reads: bool,
 }
 
 impl Versions {
@@ -159,6 +164,12 @@ impl Versions {
     #[doc(hidden)]
     pub fn has_streams(&self) -> bool {
         self.has_streams
+    }
+
+    /// Whether a ReadIndex request to the peer need not wait for the previous response.
+    #[doc(hidden)]
+    pub fn has_concurrent_reads(&self) -> bool {
+        self.has_concurrent_reads
     }
 
     /// The highest version of this API that both sides support.
@@ -224,6 +235,7 @@ pub fn decode_response(version: i16, frame: Bytes) -> Result<Answer, Unreachable
     let response = decode(version_of_answer).map_err(|_| Unreachable::Malformed)?;
     let versions = Versions {
         has_streams: response.unknown.get(crate::stream::SUPPORTED).is_some(),
+        has_concurrent_reads: response.unknown.get(CONCURRENT_READS).is_some(),
         apis: response
             .api_keys
             .iter()

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::message::ErrorCode;
+use quorate_core::read::Requester;
 use quorate_core::transfer::{TransferError, Transferred};
 use quorate_core::{Epoch, NodeId, Offset};
 pub use quorate_wire::message::ExtensionApi;
@@ -16,7 +17,7 @@ use quorate_wire::message::{
 use quorate_wire::{DecodeError, EncodeError, Message};
 
 use crate::api_versions::Versions;
-use crate::common::check_cluster;
+use crate::common::{check_cluster, directory_out, key_in};
 
 pub(crate) const VERSION: i16 = 0;
 pub(crate) const REQUEST_HEADER_VERSION: i16 = 2;
@@ -60,6 +61,9 @@ pub enum ExtensionRequest {
     /// DescribeApply as a leader's routine check of its voter pool.
     #[doc(hidden)]
     CheckFitness,
+    /// ReadIndex from a voter that counts towards the majority.
+    #[doc(hidden)]
+    VoterReadIndex(Requester),
 }
 
 /// The response to an [`ExtensionRequest`].
@@ -114,7 +118,9 @@ impl ExtensionRequest {
     /// The API that carries this request.
     pub fn api(&self) -> ExtensionApi {
         match self {
-            ExtensionRequest::ReadIndex => ExtensionApi::ReadIndex,
+            ExtensionRequest::ReadIndex | ExtensionRequest::VoterReadIndex(_) => {
+                ExtensionApi::ReadIndex
+            }
             ExtensionRequest::TransferLeader { .. } => ExtensionApi::TransferLeader,
             ExtensionRequest::ChecksumLog { .. } => ExtensionApi::ChecksumLog,
             ExtensionRequest::ProbePeers => ExtensionApi::ProbePeers,
@@ -144,8 +150,14 @@ impl ExtensionRequest {
         };
         let cluster_id = cluster_id.map(str::to_owned);
         match *self {
-            ExtensionRequest::ReadIndex => {
+            ExtensionRequest::ReadIndex | ExtensionRequest::VoterReadIndex(_) => {
                 let mut body = ReadIndexRequest::default();
+                if let ExtensionRequest::VoterReadIndex(sender) = self {
+                    body.voter_id = sender.key.id.0;
+                    body.voter_directory_id = directory_out(&sender.key);
+                    (body.leader_id, body.leader_epoch) = (sender.leader.0, sender.epoch.0);
+                    body.log_end_offset = sender.log_end.0;
+                }
                 body.cluster_id = cluster_id;
                 frame(REQUEST_HEADER_VERSION, &header, &body)
             }
@@ -194,7 +206,17 @@ impl ExtensionRequest {
         let (theirs, request) = match api {
             ExtensionApi::ReadIndex => {
                 let body = ReadIndexRequest::decode_exact(VERSION, frame)?;
-                (body.cluster_id, Ok(ExtensionRequest::ReadIndex))
+                let key = key_in(body.voter_id, body.voter_directory_id);
+                let request = match key.id.is_replica() && key.directory.is_some() {
+                    true => ExtensionRequest::VoterReadIndex(Requester {
+                        key,
+                        epoch: Epoch(body.leader_epoch),
+                        leader: NodeId(body.leader_id),
+                        log_end: Offset(body.log_end_offset),
+                    }),
+                    false => ExtensionRequest::ReadIndex,
+                };
+                (body.cluster_id, Ok(request))
             }
             ExtensionApi::TransferLeader => {
                 let body = TransferLeaderRequest::decode_exact(VERSION, frame)?;
@@ -234,7 +256,7 @@ impl ExtensionRequest {
     pub fn decode_response(&self, mut frame: Bytes) -> Result<ExtensionResponse, DecodeError> {
         ResponseHeader::decode(RESPONSE_HEADER_VERSION, &mut frame)?;
         Ok(match self {
-            ExtensionRequest::ReadIndex => {
+            ExtensionRequest::ReadIndex | ExtensionRequest::VoterReadIndex(_) => {
                 let body = ReadIndexResponse::decode_exact(VERSION, frame)?;
                 ExtensionResponse::ReadIndex(match ErrorCode(body.error_code) {
                     ErrorCode::NONE if body.read_index <= 0 => Err(ErrorCode::UNKNOWN_SERVER_ERROR),

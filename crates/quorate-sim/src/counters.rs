@@ -156,6 +156,7 @@ counters! {
     ReadOnLeader "reads: on the leader";
     ReadOnFollower "reads: on a follower";
     ReadOnObserver "reads: on an observer";
+    ReadByVoter "reads: the requester counts";
     ReadUnsupported "reads: unsupported by the leader";
     ReadFailed "reads: timed out or stopped";
     Transferred "reads: transfer completed";

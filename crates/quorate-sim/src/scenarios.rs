@@ -133,6 +133,7 @@ pub const ALL: &[Scenario] = &[
     reads::UNDER_FAULTS,
     reads::DEPOSED_LEADER,
     reads::REMOVED_LEADER,
+    reads::RETURNING_VOTER,
     reassignment::OUTLIVES_ITS_LEADER,
     reassignment::CHANGING_TARGETS,
     removed_leader::SCENARIO,

@@ -115,7 +115,9 @@ impl Driver<'_> {
     }
 
     fn begin_read(&mut self) {
-        let reply = self.handle_without_output(Command::BeginRead);
+        let overlaps = self.reads.len() % 3 == 1;
+        let command = if overlaps { Command::BeginOverlappingRead } else { Command::BeginRead };
+        let reply = self.handle_without_output(command);
         assert_eq!(matches!(reply, Reply::Read(_)), self.replica.leading_epoch().is_some());
         if let Reply::Read(ticket) = reply {
             let (committed, last_request) =

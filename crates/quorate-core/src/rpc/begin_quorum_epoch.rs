@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use super::{Handled, Refusal};
 use crate::guard::Permission;
 use crate::ids::NodeId;
-use crate::io::RequestId;
+use crate::io::{CorrelationId, RequestId};
 use crate::message::{
     BeginQuorumEpochRequest, CurrentLeader, ErrorCode, QuorumEpochResponse, Request, Response, Via,
 };
@@ -35,19 +35,22 @@ impl Replica {
         self.check_own_address(cx);
     }
 
-    /// Returns false if the voter has no endpoint.
-    pub(crate) fn send_begin_quorum_epoch(&mut self, cx: &mut Context<'_>, id: NodeId) -> bool {
+    /// Sends nothing if the voter has no endpoint.
+    pub(crate) fn send_begin_quorum_epoch(&mut self, cx: &mut Context<'_>, id: NodeId) {
         let Some(to) = self.voter_destination(id) else {
-            return false;
+            return;
         };
+        let (voter, is_alone) = (self.voters.voters().key(id), self.outbox.is_ready(id));
         let request = Request::BeginQuorumEpoch(BeginQuorumEpochRequest {
-            voter: self.voters.voters().key(id),
+            voter,
             leader: self.config.node,
             epoch: self.epoch,
             endpoints: self.config.endpoints.clone(),
         });
         self.outbox.request(cx, to, request, self.config.request_timeout);
-        true
+        if let (Role::Leader(leader), Some(key)) = (&mut self.role, voter) {
+            leader.rounds.on_sent(key, self.outbox.last_request(), is_alone);
+        }
     }
 
     pub(crate) fn on_begin_quorum_epoch(
@@ -84,12 +87,12 @@ impl Replica {
     pub(super) fn on_begin_quorum_epoch_response(
         &mut self,
         cx: &mut Context<'_>,
-        from: NodeId,
+        (from, id): (NodeId, CorrelationId),
         response: &QuorumEpochResponse,
     ) -> Handled {
         match self.check_response(cx, from, response.error, &response.current) {
             Handled::Continue if response.error == ErrorCode::NONE => {
-                self.on_accepted(from, &response.current)
+                self.on_accepted(from, id, &response.current)
             }
             Handled::Continue => Handled::BackOff,
             handled => handled,
@@ -97,14 +100,14 @@ impl Replica {
     }
 
     /// Counts a voter's acceptance of this leader towards confirming pending reads (`read.rs`).
-    fn on_accepted(&mut self, from: NodeId, current: &CurrentLeader) -> Handled {
+    fn on_accepted(&mut self, from: NodeId, id: CorrelationId, current: &CurrentLeader) -> Handled {
         if (current.epoch, current.leader) != (self.epoch, Some(self.config.node)) {
             return Handled::BackOff;
         }
         if let Role::Leader(leader) = &mut self.role
             && let Some(key) = self.voters.voters().key(from)
         {
-            leader.rounds.on_accepted(key);
+            leader.rounds.on_accepted(key, id);
         }
         Handled::Done
     }

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use quorate_core::command::Command;
+use quorate_core::command::{Command, Reply};
 use quorate_core::io::{
     Content, CorrelationId, Destination, ElectionState, Input, Message, Output, ProposalId,
     ReceivedSnapshot, RequestId, StorageTrouble, Timeout, Write, WriteId,
 };
 use quorate_core::message::{Request, Via};
-use quorate_core::read::{ReadState, ReadTicket};
+use quorate_core::read::{ReadState, ReadTicket, Requester};
 use quorate_core::{Epoch, Instant, NodeId, Offset, Replica};
 
 use super::language::{Words, parse, time};
@@ -58,7 +58,22 @@ impl Harness {
                 let epoch = words.value("epoch")?.map_or(self.epoch(), Epoch);
                 self.step(Input::Resign { epoch })?;
             }
-            "read" => self.read()?,
+            "read" => self.read(Command::BeginRead)?,
+            "overlapping-read" => self.read(Command::BeginOverlappingRead)?,
+            "requester" => {
+                let end = self.replica()?.requester().map(|it| it.log_end);
+                self.line(end.map_or("does not count".into(), |end| format!("counts, end={end}")));
+            }
+            "read-for" => {
+                let sender = Requester {
+                    epoch: words.value("epoch")?.map_or(self.epoch(), Epoch),
+                    leader: words.value("leader")?.map_or(self.replica()?.id(), NodeId),
+                    log_end: words.value("end")?.map_or(self.replica()?.log_end(), Offset),
+                    key: super::replica::key(&words.next()?)?,
+                };
+                let index = self.replica()?.index_for(&sender);
+                self.line(index.map_or("needs a round".into(), |at| format!("read   at {at}")));
+            }
             "read-index" => {
                 let epoch = words.value("epoch")?.map_or(self.epoch(), Epoch);
                 if self.replica_mut()?.on_read_index(epoch, Offset(words.parse()?)) {
@@ -156,11 +171,12 @@ impl Harness {
         self.replica.as_mut().ok_or_else(|| "there is no replica".into())
     }
 
-    fn read(&mut self) -> Result<(), String> {
+    fn read(&mut self, command: Command) -> Result<(), String> {
         self.last_read += 1;
-        match self.replica_mut()?.begin_read() {
-            Some(ticket) => self.reads.push((self.last_read, ticket)),
-            None => self.line(format!("read   #{} not the leader", self.last_read)),
+        let now = self.now;
+        match self.replica_mut()?.handle(now, command, &mut Output::default()) {
+            Reply::Read(ticket) => self.reads.push((self.last_read, ticket)),
+            _ => self.line(format!("read   #{} not the leader", self.last_read)),
         }
         self.step(Input::Tick)
     }

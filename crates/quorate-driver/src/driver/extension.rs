@@ -38,7 +38,8 @@ impl<R: Replies> Driver<R> {
     /// [`extension_responses`](super::Actions::extension_responses).
     pub fn on_extension_request(&mut self, now: Instant, id: ReplyId, request: ExtensionRequest) {
         match request {
-            ExtensionRequest::ReadIndex => self.on_remote_read(now, id),
+            ExtensionRequest::ReadIndex => self.on_remote_read(now, id, None),
+            ExtensionRequest::VoterReadIndex(sender) => self.on_remote_read(now, id, Some(sender)),
             ExtensionRequest::TransferLeader { to, timeout } => {
                 self.on_remote_transfer(now, id, to, timeout);
             }

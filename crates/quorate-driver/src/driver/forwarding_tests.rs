@@ -64,6 +64,31 @@ fn only_a_request_that_was_created_after_a_read_confirms_it() {
 }
 
 #[test]
+fn requests_to_a_distant_leader_overlap_up_to_a_limit() {
+    let (mut driver, at) =
+        (follower_of_node_2(), |ms| Instant::from_start(Duration::from_millis(ms)));
+    let read = |driver: &mut Driver<_>, ms| {
+        driver.on_linearizable_read(at(ms), ReplyId::new(ms), ReadKind::Index);
+        calls(driver, at(ms)).pop().map(|(_, id)| id)
+    };
+    let respond = |driver: &mut Driver<_>, ms, id, result| {
+        driver.on_extension_response(at(ms), id, Ok(ExtensionResponse::ReadIndex(result)));
+        take(&mut driver.actions().read_results).len()
+    };
+    let (first, index) = (read(&mut driver, 0).unwrap(), Ok((Epoch(2), Offset(5))));
+    assert_eq!(respond(&mut driver, 40, first, index), 1);
+
+    let mut sent = vec![read(&mut driver, 40).unwrap()];
+    assert_eq!((read(&mut driver, 41), driver.deadline(at(41))), (None, at(60)));
+    sent.extend((3..40).filter_map(|n| read(&mut driver, 20 * n)));
+    assert_eq!(sent.len(), 32);
+    // The third response also covers a request that has failed, and one without a response.
+    assert_eq!(respond(&mut driver, 800, sent[0], Err(ErrorCode::REQUEST_TIMED_OUT)), 0);
+    assert_eq!(respond(&mut driver, 800, sent[2], index), 4);
+    assert_eq!(respond(&mut driver, 800, sent[1], index), 0);
+}
+
+#[test]
 fn a_transfer_moves_from_a_silent_leader_to_its_successor() {
     let (mut driver, start) = (follower_of_node_2(), Instant::default());
     let (_, fetch, _) = driver.actions().requests.pop().expect("a Fetch to the leader");

@@ -1,18 +1,22 @@
 //! Linearizable reads, from their arrival until their index is confirmed and applied.
 //!
-//! The reads of one turn share a ticket on the leader. On a follower, all reads that arrive during
-//! one ReadIndex request share the next. `docs/protocol/reads.md` has the safety argument.
+//! All queued reads share the next confirmation: a round on the leader, or a ReadIndex request on a
+//! follower. `docs/protocol/reads.md` has the safety argument.
+
+mod pacer;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
 use std::time::Duration;
 
+use quorate_core::command::{Command, Reply};
 use quorate_core::io::{CorrelationId, Input};
 use quorate_core::message::{ErrorCode, Unreachable};
-use quorate_core::read::{ReadState, ReadTicket};
+use quorate_core::read::{MAX_IN_FLIGHT, ReadState, ReadTicket, Requester};
 use quorate_core::{Epoch, Instant, Offset};
 use quorate_rpc::extension::{ExtensionRequest, ExtensionResponse};
 
+use self::pacer::Pacer;
 use super::{Driver, Replies};
 use crate::service::ReplyId;
 
@@ -60,20 +64,35 @@ struct Read {
     deadline: Instant,
 }
 
-/// A ReadIndex request in flight.
-struct Request {
-    id: CorrelationId,
+/// A round or a request in flight, which was created after its reads began.
+struct Confirmation {
+    by: Proof,
     epoch: Epoch,
-    deadline: Instant,
+    sent: Instant,
+    /// Whether an earlier confirmation was in flight at that time.
+    overlaps: bool,
     reads: Vec<Read>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Proof {
+    Round(ReadTicket),
+    Request(CorrelationId),
 }
 
 #[derive(Default)]
 pub(super) struct Reads {
-    /// Reads that wait for a leader, or for the next request to it.
+    /// See [`DriverConfig::has_fast_reads`](super::DriverConfig::has_fast_reads).
+    is_fast: bool,
+    /// Reads that wait for a leader, or for the next confirmation.
     queued: Vec<Read>,
-    confirming: VecDeque<(ReadTicket, Vec<Read>)>,
-    request: Option<Request>,
+    /// Oldest first. All are of one kind and one epoch.
+    confirming: VecDeque<Confirmation>,
+    pacer: Pacer,
+    /// The time at which the pacer lets the queued reads start.
+    starts_at: Option<Instant>,
+    /// The timeout of the latest request, which covers the earlier ones.
+    times_out_at: Option<Instant>,
     /// The end of the backoff after a failed request.
     retry_at: Option<Instant>,
     /// Confirmed reads by their index.
@@ -85,26 +104,58 @@ pub(super) struct Reads {
 }
 
 impl Reads {
+    pub(super) fn new(is_fast: bool) -> Reads {
+        Reads { is_fast, ..Reads::default() }
+    }
+
     pub(super) fn deadline(&self) -> Option<Instant> {
         if self.count == 0 {
             return None;
         }
-        let request = self.request.as_ref().map(|request| request.deadline);
-        Some(request.into_iter().chain(self.retry_at).fold(self.expires_at, Instant::min))
+        let timeout = self.times_out_at.filter(|_| !self.confirming.is_empty());
+        let timers = [self.starts_at, timeout, self.retry_at];
+        Some(timers.into_iter().flatten().fold(self.expires_at, Instant::min))
+    }
+
+    /// Whether a confirmation can start now. If only the pacer delays it, this sets a timer.
+    fn may_start(&mut self, now: Instant) -> bool {
+        let Some(latest) = self.confirming.back() else { return true };
+        let has_capacity = self.is_fast && self.confirming.len() < MAX_IN_FLIGHT;
+        let Some(gap) = self.pacer.gap().filter(|_| has_capacity) else { return false };
+        self.starts_at = Some(latest.sent + gap).filter(|at| now < *at);
+        self.starts_at.is_none()
+    }
+
+    /// Removes the oldest confirmations, and returns their reads.
+    fn take_oldest(&mut self, count: usize) -> Vec<Read> {
+        let mut lists = self.confirming.drain(..count).map(|it| it.reads);
+        let mut reads = lists.next().unwrap_or_default();
+        reads.extend(lists.flatten());
+        reads
+    }
+
+    /// Removes a confirmation that has succeeded, and the earlier ones, which it covers.
+    fn take_confirmed(&mut self, now: Instant, place: usize) -> Vec<Read> {
+        let Confirmation { sent, overlaps, .. } = self.confirming[place];
+        self.pacer.on_confirmed(now.since(sent), overlaps);
+        self.take_oldest(place + 1)
+    }
+
+    fn queue_again(&mut self) {
+        let reads = self.take_oldest(self.confirming.len());
+        self.queued.extend(reads);
     }
 
     /// Removes the reads whose deadline is no later than `now`.
     fn take_expired(&mut self, now: Instant) -> Vec<Read> {
         let lists = std::iter::once(&mut self.queued)
-            .chain(self.confirming.iter_mut().map(|(_, reads)| reads))
-            .chain(self.request.iter_mut().map(|request| &mut request.reads))
+            .chain(self.confirming.iter_mut().map(|it| &mut it.reads))
             .chain(self.applying.values_mut());
         let (mut expired, mut next) = (Vec::new(), None);
         for reads in lists {
             expired.extend(reads.extract_if(.., |read| read.deadline <= now));
             next = reads.iter().map(|read| read.deadline).chain(next).min();
         }
-        self.confirming.retain(|(_, reads)| !reads.is_empty());
         self.applying.retain(|_, reads| !reads.is_empty());
         self.expires_at = next.unwrap_or(now);
         expired
@@ -129,7 +180,13 @@ impl<R: Replies> Driver<R> {
         !self.reads.applying.is_empty()
     }
 
-    pub(super) fn on_remote_read(&mut self, now: Instant, id: ReplyId) {
+    pub(super) fn on_remote_read(&mut self, now: Instant, id: ReplyId, sender: Option<Requester>) {
+        if let Some(sender) = sender.filter(|_| self.reads.is_fast)
+            && let Some(index) = self.replica.index_for(&sender)
+        {
+            let response = ExtensionResponse::ReadIndex(Ok((sender.epoch, index)));
+            return self.actions.extension_responses.push((id, response));
+        }
         self.queue_read(now, id, None);
     }
 
@@ -149,8 +206,9 @@ impl<R: Replies> Driver<R> {
         if self.reads.count == 0 {
             return;
         }
-        self.settle_tickets();
-        self.abandon_request(now);
+        self.settle_rounds(now);
+        self.abandon_requests(now);
+        self.reads.starts_at = None;
         if !self.reads.queued.is_empty() {
             self.start_reads(now);
         }
@@ -168,45 +226,65 @@ impl<R: Replies> Driver<R> {
         }
     }
 
-    /// Gives the queued reads a ticket or a request, which must be created after they began.
+    /// Gives the queued reads a round or a request, which must be created after they began.
     fn start_reads(&mut self, now: Instant) {
-        if let Some(ticket) = self.replica.begin_read() {
-            self.reads.confirming.push_back((ticket, take(&mut self.reads.queued)));
-            self.step(now, Input::Tick);
-            // A sole voter needs no round.
-            return self.settle_tickets();
+        let leads = self.replica.leading_epoch().is_some();
+        if !leads {
+            self.reject_remote_reads();
         }
-        self.reject_remote_reads();
-        let timeout = self.calls.request_timeout;
-        if self.reads.request.is_none()
-            && self.reads.retry_at.is_none()
-            && !self.reads.queued.is_empty()
-            && let Some(id) = self.call_extension(ExtensionRequest::ReadIndex, timeout)
-        {
-            let (epoch, reads) = (self.replica.epoch_and_leader().0, take(&mut self.reads.queued));
-            self.reads.request = Some(Request { id, epoch, deadline: now + timeout, reads });
+        if self.reads.queued.is_empty() || !self.reads.may_start(now) {
+            return;
         }
+        let overlaps = !self.reads.confirming.is_empty();
+        let epoch = self.replica.epoch_and_leader().0;
+        let by = if leads { self.start_round(now, overlaps) } else { self.start_request(now) };
+        let Some(by) = by else { return };
+        let reads = take(&mut self.reads.queued);
+        self.reads.confirming.push_back(Confirmation { by, epoch, sent: now, overlaps, reads });
+        self.reads.times_out_at = (!leads).then(|| now + self.calls.request_timeout);
+        // A sole voter needs no response.
+        self.settle_rounds(now);
     }
 
-    fn settle_tickets(&mut self) {
-        while let Some((ticket, reads)) = self.reads.confirming.front_mut() {
-            match self.replica.read_state(ticket) {
+    fn start_round(&mut self, now: Instant, overlaps: bool) -> Option<Proof> {
+        let command = if overlaps { Command::BeginOverlappingRead } else { Command::BeginRead };
+        let Reply::Read(ticket) = self.replica.handle(now, command, &mut self.output) else {
+            return None;
+        };
+        self.step(now, Input::Tick);
+        Some(Proof::Round(ticket))
+    }
+
+    fn start_request(&mut self, now: Instant) -> Option<Proof> {
+        if self.reads.retry_at.is_some_and(|at| now < at) {
+            return None;
+        }
+        let sender = self.replica.requester().filter(|_| self.reads.is_fast);
+        let request = sender.map_or(ExtensionRequest::ReadIndex, ExtensionRequest::VoterReadIndex);
+        self.call_extension(request, self.calls.request_timeout).map(Proof::Request)
+    }
+
+    fn settle_rounds(&mut self, now: Instant) {
+        while let Some(&Confirmation { by: Proof::Round(ticket), epoch, .. }) =
+            self.reads.confirming.front()
+        {
+            match self.replica.read_state(&ticket) {
                 ReadState::Confirmed(index) => {
-                    let (epoch, reads) = (self.replica.epoch_and_leader().0, take(reads));
+                    let reads = self.reads.take_confirmed(now, 0);
                     self.confirm_reads(reads, epoch, index);
                 }
-                ReadState::Lost => self.reads.queued.append(reads),
+                ReadState::Lost => self.reads.queue_again(),
                 _ => return,
             }
-            self.reads.confirming.pop_front();
         }
     }
 
-    /// Gives up a request that has timed out, or whose leader has been replaced.
-    fn abandon_request(&mut self, now: Instant) {
+    /// Gives up the requests if the latest has timed out, or if their leader has been replaced.
+    fn abandon_requests(&mut self, now: Instant) {
         let epoch = self.replica.epoch_and_leader().0;
-        if let Some(old) = self.reads.request.take_if(|it| it.deadline <= now || it.epoch < epoch) {
-            self.reads.queued.extend(old.reads);
+        let has_timed_out = self.reads.times_out_at.is_some_and(|at| at <= now);
+        if self.reads.confirming.back().is_some_and(|it| has_timed_out || it.epoch != epoch) {
+            self.reads.queue_again();
         }
         self.reads.retry_at.take_if(|at| *at <= now);
     }
@@ -217,25 +295,29 @@ impl<R: Replies> Driver<R> {
         id: CorrelationId,
         response: &Result<ExtensionResponse, Unreachable>,
     ) {
-        let Some(Request { reads, .. }) = self.reads.request.take_if(|it| it.id == id) else {
-            return;
-        };
-        match *response {
+        let place = self.reads.confirming.iter().position(|it| it.by == Proof::Request(id));
+        let Some(place) = place else { return };
+        let error = match *response {
             Ok(ExtensionResponse::ReadIndex(Ok((epoch, index)))) => {
                 if self.replica.on_read_index(epoch, index) {
                     self.step(now, Input::Tick);
                 }
-                self.confirm_reads(reads, epoch, index);
+                let reads = self.reads.take_confirmed(now, place);
+                return self.confirm_reads(reads, epoch, index);
             }
             Ok(ExtensionResponse::ReadIndex(Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))) => {
-                self.fail_reads(reads, &ReadError::Unauthorized);
+                ReadError::Unauthorized
             }
-            Err(Unreachable::UnsupportedVersion) => self.fail_reads(reads, &ReadError::Unsupported),
+            Err(Unreachable::UnsupportedVersion) => ReadError::Unsupported,
+            // A later request covers these reads.
+            _ if place + 1 < self.reads.confirming.len() => return,
             _ => {
-                self.reads.queued.extend(reads);
                 self.reads.retry_at = Some(now + self.calls.retry_backoff);
+                return self.reads.queue_again();
             }
-        }
+        };
+        let reads = self.reads.take_oldest(place + 1);
+        self.fail_reads(reads, &error);
     }
 
     fn confirm_reads(&mut self, mut reads: Vec<Read>, epoch: Epoch, index: Offset) {

@@ -8,7 +8,7 @@ use quorate_core::message::{ErrorCode, Unreachable};
 use quorate_core::repair::Loss;
 use quorate_core::{Offset, OffsetAndEpoch};
 
-use super::{Deed, Node, Read};
+use super::{Deed, Node, Read, SECOND_ROUND};
 use crate::batches::{BatchId, Batches};
 use crate::cluster::{Cluster, id, key};
 use crate::scenario::Injection;
@@ -28,7 +28,9 @@ impl Node {
             | Injection::FailStorage => true,
             Injection::Reopen => self.replica.can_restart() && !self.log.is_empty(),
             Injection::Reject => !self.asked.is_empty(),
-            Injection::BeginRead | Injection::TransferTo(_) => self.role == "leader",
+            Injection::BeginRead | Injection::BeginOverlappingRead | Injection::TransferTo(_) => {
+                self.role == "leader"
+            }
             Injection::ReadIndex => self.role == "follower",
             Injection::TransferTimeout => matches!(self.deadline, Some((_, Timeout::VoterChange))),
             Injection::FetchProgress => self.fetch_in_flight().is_some(),
@@ -71,6 +73,7 @@ impl Node {
                 vec![Command::Step(Input::Response { id, response })]
             }
             Injection::BeginRead => vec![Command::BeginRead, tick],
+            Injection::BeginOverlappingRead => vec![Command::BeginOverlappingRead, tick],
             Injection::ReadIndex => {
                 vec![Command::ReadIndex { epoch: read.epoch, index: read.offset }, tick]
             }
@@ -99,6 +102,10 @@ impl Node {
                 Reply::Declined if injection == Injection::ReadIndex => {}
                 reply => return Err(format!("responds to {injection:?} with {reply:?}")),
             }
+        }
+        if injection == Injection::BeginOverlappingRead && read.epoch > node.epoch {
+            cluster.reach.borrow_mut().has_deposed_rounds |=
+                node.asked().any(|it| it >= SECOND_ROUND);
         }
         node.check(cluster, batches)?;
         Ok(node)

@@ -4,3 +4,4 @@ mod common;
 mod listener;
 mod peers;
 mod probe;
+mod reads;

@@ -628,7 +628,7 @@ async fn a_vote_goes_to_a_found_voter_after_the_search_for_a_leader_has_reached_
     let Request::Vote(mut named) = vote(2, true) else { unreachable!() };
     named.voter = Some(quorate_core::ids::ReplicaKey::new(NodeId(2), None));
     let named = Request::Vote(named);
-    for (id, request) in [(2, fetch(0)), (-2, named.clone()), (2, named)] {
+    for (id, request) in [(2, fetch(0)), (-2, named.clone()), (2, named.clone())] {
         while at_other.try_recv().is_ok() {}
         sender.send_to(
             &Destination { id: NodeId(id), endpoint: Endpoint::new("pods.invalid", port) },
@@ -638,4 +638,12 @@ async fn a_vote_goes_to_a_found_voter_after_the_search_for_a_leader_has_reached_
         assert_eq!(sender.answer().await.1.is_ok(), is_vote);
     }
     assert_eq!(at_other.try_recv().ok(), None, "that node would raise wrong-address");
+
+    // The vote interrupts a new connection to the same address, under the voter's own name.
+    let at = |host| Destination { id: NodeId(2), endpoint: Endpoint::new(host, port) };
+    sender.send_to(&at("127.0.0.3"), fetch(0));
+    tokio::task::yield_now().await;
+    sender.send_to(&at("pods.invalid"), named);
+    let (_, answer) = sender.answer().await;
+    assert_eq!(at_other.try_recv().ok(), None, "{answer:?}");
 }

@@ -26,6 +26,14 @@ pub(super) const REMOVED_LEADER: Scenario = Scenario {
     expect: |_, history| at_least("leaders", history.leaders().count(), 2),
 };
 
+pub(super) const RETURNING_VOTER: Scenario = Scenario {
+    name: "reads-returning-voter",
+    row: None,
+    about: "a voter reads from the leader that it has deposed, after damage or at a wrong address",
+    plan: returning_voter,
+    expect: |_, history| at_least("leaders", history.leaders().count(), 2),
+};
+
 pub(super) const TRANSFERS: Scenario = Scenario {
     name: "transfers",
     row: None,
@@ -48,6 +56,11 @@ fn under_faults(random: &mut Random) -> Plan {
     let mut plan = (base.plan)(random);
     let (until, gap) = (plan.quiet_at, random.pick(&[20 * MS, 100 * MS]));
     read_every(&mut plan, random, (0, until), gap);
+    // Bursts let confirmations overlap.
+    for _ in 0..4 {
+        let at = random.below(until - 100 * MS);
+        read_every(&mut plan, random, (at, at + 100 * MS), MS);
+    }
     for _ in 0..random.pick(&[0, 5, 20]) {
         plan.at(random.within(SECOND, until), Action::transfer(random.number(), random.below(5)));
     }
@@ -80,8 +93,12 @@ fn write(random: &mut Random) -> Action {
 fn deposed_leader(random: &mut Random) -> Plan {
     let voters = random.pick(&[3, 3, 5]);
     let mut plan = impatient(random, voters, 1, 6 * SECOND);
+    if random.percent(50) {
+        // Confirmations overlap only at a steady distance.
+        plan.network.latency = (3 * MS, 3300);
+    }
     for at in [2 * SECOND, 4 * SECOND] {
-        load(&mut plan, random, (at - 30 * MS, at + 650 * MS));
+        load(&mut plan, random, (at - 60 * MS, at + 650 * MS));
         let (who, lasts) = (Target::Leader, random.within(600 * MS, 1200 * MS));
         let deaf = Action::Isolate { who, sends: true, hears: false, observers: false, lasts };
         match random.below(5) {
@@ -107,6 +124,26 @@ fn deposed_leader(random: &mut Random) -> Plan {
                 plan.at(at + random.within(MS, 2 * MS), mute);
             }
         }
+    }
+    plan
+}
+
+/// A successor commits and disappears, before the old leader has heard of it.
+fn returning_voter(random: &mut Random) -> Plan {
+    let (mut plan, at) = (Plan::calm(3, 0, true, 9 * SECOND), 7 * SECOND);
+    plan.at(at, Action::Refuse { who: Target::Leader, lasts: 300 * MS });
+    (20..28).for_each(|n| plan.at(at + n * 10 * MS, write(random)));
+    plan.at(at + 290 * MS, isolate(Target::Leader, SECOND));
+    let (from, to) = (at + 300 * MS, at + 1200 * MS);
+    if random.percent(60) {
+        let who = Target::Other(random.index(2));
+        plan.at(at + 291 * MS, Action::Rot { who, live: false, down: 5 * MS });
+        read_every(&mut plan, random, (from, to), 10 * MS);
+    } else {
+        // Only one node reads, because a round would tell the old leader of its successor.
+        let read = Action::read(random.number());
+        (0..50).map(|n| n * 10 * MS).for_each(|n| plan.at(at - 600 * MS + n, read));
+        (from..to).step_by(10_000).for_each(|at| plan.at(at, read));
     }
     plan
 }

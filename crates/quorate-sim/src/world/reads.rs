@@ -161,8 +161,15 @@ impl<W: Workload> World<'_, W> {
         has_requests || calls.len() < pending
     }
 
-    fn send_call(&mut self, from: Caller, to: usize) {
+    fn send_call(&mut self, from: Caller, mut to: usize) {
         let mut random = self.draw_message(from.node, to);
+        if matches!(from.request, ExtensionRequest::VoterReadIndex(_)) {
+            self.counters.hit_extra(Extra::ReadByVoter);
+            // A name with several addresses can lead to any node.
+            if self.quiet.is_none() && random.percent(10) {
+                to = random.index(self.machines.len());
+            }
+        }
         self.note(from.node, || format!("sends {:?} to n{}", from.request, to + 1));
         if let Fate::Arrives(wait) = self.fate(from.node, to, &mut random) {
             self.after(wait, Happening::Call { to, from });

@@ -282,6 +282,8 @@ impl<W: Workload> World<'_, W> {
         let mut config = DriverConfig::new(config);
         (config.limits, config.records_steps) = (self.tuning.limits, true);
         config.limits.pipelining = self.tuning.pipelines(node, self.machines[node].boot);
+        // The other nodes read like release 0.1.3.
+        config.has_fast_reads = config.limits.pipelining;
         (config.loss, config.is_retired) = (loss, store.is_retired());
         config.voter_policy = self.voter_policy(node);
         let wall_ms = self.machines[node].clock.wall_ms(self.now);

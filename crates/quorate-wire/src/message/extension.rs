@@ -63,6 +63,21 @@ impl ExtensionApi {
 pub struct ReadIndexRequest {
     /// The expected cluster id; null skips the check.
     pub cluster_id: Option<String>,
+    /// The sender, if it counts towards the majority that confirms its reads. Otherwise -1.
+    #[wire(tag = 0, default = -1)]
+    pub voter_id: i32,
+    /// That voter's directory.
+    #[wire(tag = 1)]
+    pub voter_directory_id: crate::Uuid,
+    /// The leader that it follows.
+    #[wire(tag = 2)]
+    pub leader_id: i32,
+    /// Its epoch, in which its log ends too.
+    #[wire(tag = 3)]
+    pub leader_epoch: i32,
+    /// The end of its log.
+    #[wire(tag = 4)]
+    pub log_end_offset: i64,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,

@@ -1,0 +1,86 @@
+//! The interval between overlapping confirmations of reads.
+//!
+//! Overlapping helps if the time goes into distance. If it goes into a peer that handles one request
+//! after another, as a Java voter does between its syncs, overlapping only builds a queue. So the
+//! rate rises while overlapping confirmations are as fast as a single one, and falls otherwise.
+
+use std::time::Duration;
+
+/// Below this latency, overlapping would cost more CPU time than it saves.
+const MIN_LATENCY: Duration = Duration::from_millis(1);
+const MIN_GAP: Duration = Duration::from_micros(500);
+const MAX_RATE: u32 = 16;
+
+#[derive(Default)]
+pub(super) struct Pacer {
+    /// The time that a confirmation takes without queueing.
+    latency: Option<Duration>,
+    /// The number of confirmations that may start within that time.
+    rate: u32,
+}
+
+impl Pacer {
+    /// The time from one confirmation to the next, or `None` if they must not overlap.
+    pub(super) fn gap(&self) -> Option<Duration> {
+        let latency = self.latency.filter(|it| *it >= MIN_LATENCY && self.rate > 1)?;
+        Some((latency / self.rate).max(MIN_GAP))
+    }
+
+    pub(super) fn on_confirmed(&mut self, took: Duration, has_overlapped: bool) {
+        let latency = self.latency.map_or(took, |it| it.min(took));
+        let excess = took - latency;
+        // Only a confirmation that ran alone can show that the distance has grown.
+        self.latency = Some(if has_overlapped { latency } else { latency + excess / 4 });
+        self.rate = match (excess <= latency / 4, has_overlapped) {
+            (true, true) => MAX_RATE.min(self.rate + 1),
+            (true, false) => self.rate.max(2),
+            (false, _) => self.rate.saturating_sub(2),
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use super::*;
+
+    /// Returns the mean latency of constant reads in microseconds, after a warm-up. The peer is a
+    /// round trip away, and spends `service` on one request after another.
+    fn mean_latency(pacer: &mut Pacer, round_trip: u64, service: u64) -> u64 {
+        let mut flying = VecDeque::<(u64, u64, bool)>::new();
+        let (mut queued, mut latencies, mut free_at) = (Vec::new(), Vec::new(), 0);
+        for now in (0..6_000_000).step_by(100) {
+            while let Some((sent, _, overlaps)) = flying.pop_front_if(|it| it.1 <= now) {
+                pacer.on_confirmed(Duration::from_micros(now - sent), overlaps);
+            }
+            queued.extend((now > 2_000_000).then_some(now));
+            let is_due =
+                |sent| pacer.gap().is_some_and(|it| it <= Duration::from_micros(now - sent));
+            if flying.back().is_none_or(|it| is_due(it.0)) {
+                free_at = now.max(free_at) + service;
+                flying.push_back((now, free_at + round_trip, !flying.is_empty()));
+                latencies.extend(queued.drain(..).map(|began| free_at + round_trip - began));
+            }
+        }
+        latencies.iter().sum::<u64>() / latencies.len() as u64
+    }
+
+    #[test]
+    fn it_follows_the_distance_and_builds_no_queue_at_a_slow_peer() {
+        let pacer = &mut Pacer::default();
+        // One at a time would take 1.5 times the sum of both.
+        for (round_trip, service, limit) in [
+            (200, 0, 300),
+            (40_000, 0, 42_000),
+            (40_000, 5000, 62_000),
+            (100, 5000, 9500),
+            (100, 20_000, 38_000),
+            (80_000, 0, 84_000),
+        ] {
+            let mean = mean_latency(pacer, round_trip, service);
+            assert!(mean <= limit, "{mean} µs at {round_trip} + {service} µs");
+            assert!(round_trip + service >= 1000 || pacer.gap().is_none());
+        }
+    }
+}
