@@ -27,6 +27,8 @@ var (
 	reads      = flag.Bool("reads", false, "measure linearizable reads instead of writes")
 	spread     = flag.Bool("spread", false, "spread the clients over all nodes instead of using the leader")
 	follower   = flag.Bool("follower", false, "use a follower instead of the leader")
+	observer   = flag.Bool("observer", false, "use the last node, which is an observer")
+	writers    = flag.Int("writers", 0, "further clients that write on the leader, and are not measured")
 	rate       = flag.Float64("rate", 0, "requests per second at random times; 0 keeps every client busy")
 	roundTrip  = flag.Duration("round-trip", 0, "the round trip between the nodes; staggers the clients and gives them fewer keys")
 	shared     = flag.Int("shared", 0, "gRPC connections that a node's clients share; 0 gives each its own")
@@ -54,6 +56,7 @@ type client struct {
 	store        store
 	keys, values [maxKeysPerClient][]byte
 	writes       int64
+	isWriter     bool
 	latencies    []time.Duration
 }
 
@@ -85,9 +88,9 @@ func run() error {
 	if !*spread {
 		nodes = nodes[leader : leader+1]
 	}
-	all := make([]*client, *clients)
+	all := make([]*client, *clients+*writers)
 	for id := range all {
-		c := &client{}
+		c := &client{isWriter: id >= *clients}
 		if pool := *shared * len(nodes); pool > 0 && id >= pool {
 			c.store = all[id%pool].store
 		} else if c.store, err = dial(nodes[id%len(nodes)]); err != nil {
@@ -104,10 +107,14 @@ func run() error {
 		return err
 	}
 
-	if *follower {
+	if *follower || *observer {
+		node := allNodes[(leader+1)%2]
+		if *observer {
+			node = allNodes[len(allNodes)-1]
+		}
 		// The keys were written on the leader, because openraft's followers do not forward writes.
-		for _, c := range all {
-			if c.store, err = dial(allNodes[(leader+1)%len(allNodes)]); err != nil {
+		for _, c := range all[:*clients] {
+			if c.store, err = dial(node); err != nil {
 				return err
 			}
 		}
@@ -135,7 +142,7 @@ func run() error {
 		return errors.Join(errors.New("the leader changed"), err)
 	}
 	var latencies []time.Duration
-	for _, c := range all {
+	for _, c := range all[:*clients] {
 		latencies = append(latencies, c.latencies...)
 	}
 	for _, node := range allNodes {
@@ -219,7 +226,9 @@ func waitForLeader(dial func(string) (store, error), nodes []string) ([]store, i
 // With arrivals, each request waits for one, and is timed from it.
 func (c *client) measure(begin, end time.Time, arrivals <-chan time.Time) error {
 	request := c.write
-	if *reads {
+	if c.isWriter {
+		arrivals = nil
+	} else if *reads {
 		request = c.read
 	}
 	if *roundTrip > 0 {

@@ -79,6 +79,9 @@ struct Plan {
     /// Add this round trip between the nodes. Clients are not delayed.
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=100))]
     round_trip_ms: Option<u64>,
+    /// Begin with this earlier `kv-faulty`, and upgrade one node after every second fault.
+    #[arg(long, value_name = "FILE")]
+    upgrade_from: Option<PathBuf>,
 }
 
 /// The result of the confined process.
@@ -143,6 +146,10 @@ fn run_confined(dir: &Path, binary: &Path, seed: u64, plan: &Plan) -> Result<Sum
     command.args([CHECK, "--seed", &seed.to_string(), "--duration", &duration.to_string()]);
     command.args(plan.quick.then_some("--quick"));
     command.args(plan.round_trip_ms.map(|ms| format!("--round-trip-ms={ms}")));
+    if let Some(old) = &plan.upgrade_from {
+        fs::copy(old, dir.join("kv-old")).with_context(|| old.display().to_string())?;
+        command.arg("--upgrade-from").arg(dir.join("kv-old"));
+    }
     command.args(plan.only.iter().map(|kind| format!("--only={}", name_of(kind))));
     command.arg("--binary").arg(dir.join("kv")).arg("--confined").arg(dir).stdin(Stdio::null());
     let status = Process::spawn(CHECK, &mut command)?.wait(Duration::from_secs(duration + 1200))?;
@@ -154,7 +161,7 @@ fn run_confined(dir: &Path, binary: &Path, seed: u64, plan: &Plan) -> Result<Sum
 fn record(dir: &Path, binary: &Path, seed: u64, plan: &Plan, summary: &mut Summary) -> Result<()> {
     network::create()?;
     plan.round_trip_ms.map_or(Ok(()), delay::start)?;
-    let mut cluster = Cluster::start(binary, dir)?;
+    let mut cluster = Cluster::start(binary, plan.upgrade_from.as_deref(), dir)?;
     cluster.wait_until_healthy()?;
     plan.round_trip_ms.map_or(Ok(()), delay::check)?;
     let keys = Keys::new(&dir.join("histories"))?;

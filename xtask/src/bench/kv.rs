@@ -62,6 +62,10 @@ enum Load {
     FollowerWrites,
     /// Reads on a follower, from 40 ms.
     FollowerReads,
+    /// Reads on a follower of five voters, from 40 ms and only with Quorate.
+    ReadsOfFive,
+    /// Reads on an observer of those five.
+    ObserverReads,
 }
 
 impl Load {
@@ -73,15 +77,22 @@ impl Load {
             Load::SpreadReads => "reads on all nodes",
             Load::FollowerWrites => "writes on a follower",
             Load::FollowerReads => "reads on a follower",
+            Load::ReadsOfFive => "reads on a follower of five",
+            Load::ObserverReads => "reads on an observer",
         }
     }
 
     fn reads(self) -> bool {
         matches!(self, Load::Reads | Load::SpreadReads | Load::FollowerReads)
+            || self.has_five_voters()
     }
 
     fn is_on_follower(self) -> bool {
-        matches!(self, Load::FollowerWrites | Load::FollowerReads)
+        matches!(self, Load::FollowerWrites | Load::FollowerReads) || self.has_five_voters()
+    }
+
+    fn has_five_voters(self) -> bool {
+        matches!(self, Load::ReadsOfFive | Load::ObserverReads)
     }
 
     fn is_spread(self) -> bool {
@@ -102,7 +113,8 @@ pub(crate) struct Options {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "writes,reads,spread-writes,spread-reads,follower-writes,follower-reads"
+        default_value = "writes,reads,spread-writes,spread-reads,follower-writes,follower-reads,\
+                         reads-of-five,observer-reads"
     )]
     loads: Vec<Load>,
     /// The round trips between the voters; 0 is loopback [default: 0,2,10,40, or 0,2 with --quick].
@@ -158,6 +170,7 @@ impl System {
     /// openraft leaves the forwarding of writes to the application.
     fn runs(&self, load: Load) -> bool {
         !(self.kind == Kind::Openraft && (load.is_spread() || load == Load::FollowerWrites))
+            && (self.name == QUORATE || !load.has_five_voters())
     }
 }
 
@@ -290,7 +303,7 @@ fn add_targets(report: &mut harness::Report, load: Load) {
     }
 }
 
-/// The addresses and directories of three nodes.
+/// The addresses and directories of the nodes.
 struct Cluster<'a> {
     system: &'a System,
     dir: &'a Path,
@@ -301,14 +314,24 @@ struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     fn create(system: &'a System, dir: &'a Path) -> Result<Cluster<'a>> {
+        Cluster::of_size(system, dir, 3, 0)
+    }
+
+    fn of_size(
+        system: &'a System,
+        dir: &'a Path,
+        voters: usize,
+        observers: usize,
+    ) -> Result<Cluster<'a>> {
         let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let member = |(id, ports): (u8, &[u16])| Member {
             id,
             raft: address(ports[0]),
             client: address(ports[1]),
         };
-        let members: Vec<Member> = (1..).zip(free_ports(6)?.chunks(2)).map(member).collect();
-        let format = || Layout::format(&system.binary, dir, members.clone(), 3);
+        let members: Vec<Member> =
+            (1..).zip(free_ports(2 * (voters + observers))?.chunks(2)).map(member).collect();
+        let format = || Layout::format(&system.binary, dir, members.clone(), voters);
         let layout = (system.kind == Kind::Quorate).then(format).transpose()?;
         Ok(Cluster { system, dir, members, layout })
     }

@@ -1,5 +1,5 @@
 //! Upgrades the clusters of two programs that embed the library, node by node and under load. Each
-//! is then backed up, destroyed and restored.
+//! is then backed up, destroyed and restored. From 0.1.3, `linearizability` runs an upgrade too.
 //!
 //! One is `examples/kv`. The other, `xtask/ledger`, has a session and JSON commands with floats and
 //! unknown fields. Each of its commands is sent to every node, and the replies must be equal.
@@ -36,6 +36,12 @@ pub(super) fn check(source: &Path) -> Result<String> {
     // A cluster begins in the newest format of its release. Only format 1 is upgraded unasked.
     let has_timers = source.join("crates/quorate-driver/src/app/clock.rs").exists();
     let format = if has_timers { "3" } else { "2" };
+    if has_timers {
+        let mut check = Command::new(std::env::current_exe()?);
+        check.args(["linearizability", "--quick", "--duration=60", "--round-trip-ms=10"]);
+        check.arg("--upgrade-from").arg(old.join("kv-faulty"));
+        succeed(check.arg("--binary").arg(new.join("kv-faulty")))?;
+    }
     let work = move |stage: &Stage| {
         let run = |name| {
             let run = Run::start(name, &old.join(name), &stage.dir.join(name), &stage.binary);

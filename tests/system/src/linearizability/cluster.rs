@@ -21,6 +21,9 @@ const FLAGS: [&str; 4] = ["--snapshot-bytes", "65536", "--timeout-ms", "4000"];
 
 pub(super) struct Cluster {
     layout: Layout,
+    binary: PathBuf,
+    /// The nodes that are not upgraded yet, with their binary.
+    pub(super) old: BTreeMap<u8, PathBuf>,
     dir: PathBuf,
     running: BTreeMap<u8, Process>,
     /// Whether the latest shutdown left a blocked call behind.
@@ -52,6 +55,7 @@ impl faults::Cluster for Cluster {
         for &node in nodes {
             let mut command = network::command(node);
             command.env("KV_FAULTS", self.app_dir(node));
+            self.layout.set_binary(self.old.get(&node).unwrap_or(&self.binary));
             self.running.insert(node, self.layout.start(node, Some(command), &FLAGS)?);
         }
         Ok(())
@@ -75,15 +79,17 @@ impl faults::Cluster for Cluster {
 }
 
 impl Cluster {
-    pub(super) fn start(binary: &Path, dir: &Path) -> Result<Cluster> {
+    pub(super) fn start(binary: &Path, old: Option<&Path>, dir: &Path) -> Result<Cluster> {
         let member = |id| Member {
             id,
             raft: network::raft_address(id),
             client: network::client_address(id),
         };
-        let layout = Layout::format(binary, dir, NODES.map(member).to_vec(), 3)?;
+        let layout = Layout::format(old.unwrap_or(binary), dir, NODES.map(member).to_vec(), 3)?;
         let (dir, running) = (dir.to_owned(), BTreeMap::new());
-        let mut cluster = Cluster { layout, dir, running, was_blocked: false };
+        let old = old.into_iter().flat_map(|it| NODES.map(|node| (node, it.to_owned()))).collect();
+        let mut cluster =
+            Cluster { layout, binary: binary.to_owned(), old, dir, running, was_blocked: false };
         for node in NODES {
             fs::create_dir(cluster.app_dir(node))?;
             cluster.reset_state(node, node % 2 == 1)?;

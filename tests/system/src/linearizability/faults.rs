@@ -53,6 +53,7 @@ const STALL: Duration = Duration::from_secs(8);
 pub(super) const DEPOSED: &str = "deposed leader";
 /// Counts the shutdowns that left a blocked call behind.
 const ABANDONED: &str = "shutdown without a blocked thread";
+const UPGRADED: &str = "upgrade of the last node";
 /// The longest times during a stall.
 pub(super) const WRITE_PAUSE_MS: &str = "longest write pause in ms";
 pub(super) const SHUTDOWN_MS: &str = "longest shutdown in ms";
@@ -92,7 +93,8 @@ impl Plan {
         let deposed = kinds.contains(&Refusal).then_some(DEPOSED);
         let abandoned =
             (!self.quick && kinds.iter().any(|kind| kind.blocks())).then_some(ABANDONED);
-        let events = deposed.into_iter().chain(abandoned).map(str::to_owned);
+        let upgraded = self.upgrade_from.as_ref().map(|_| UPGRADED);
+        let events = deposed.into_iter().chain(abandoned).chain(upgraded).map(str::to_owned);
         kinds.iter().map(name_of).chain(events).collect()
     }
 }
@@ -120,8 +122,12 @@ impl<'a> Injector<'a> {
     pub(super) fn run(mut self, stop: &AtomicBool) -> Result<()> {
         let duration = Duration::from_secs(self.plan.duration);
         let mut view = self.faults.cluster.wait_until_healthy()?;
+        let mut upgrades = [false, true].into_iter().cycle();
         loop {
             for kind in self.faults.random.shuffled(self.plan.kinds()) {
+                if upgrades.next() == Some(true) && self.upgrade_one()? {
+                    view = self.faults.cluster.wait_until_healthy().context("an upgrade")?;
+                }
                 // A transfer or a voter change may be rejected while a node catches up.
                 for _attempt in 0..3 {
                     let is_over = self.may_overlap && self.faults.elapsed() >= duration;
@@ -139,6 +145,19 @@ impl<'a> Injector<'a> {
             }
             self.may_overlap = true;
         }
+    }
+
+    /// Restarts a node with the new binary. Returns false if all have it.
+    fn upgrade_one(&mut self) -> Result<bool> {
+        let old = self.faults.cluster.old.keys().copied();
+        let Some(node) = self.faults.random.shuffled(old).pop() else { return Ok(false) };
+        self.faults.cluster.old.remove(&node);
+        self.say(Kill, &format!("node {node}, to upgrade it"));
+        self.faults.inject(Fault::Kill, &[node], 0..500)?;
+        if self.faults.cluster.old.is_empty() {
+            self.counts.add(UPGRADED);
+        }
+        Ok(true)
     }
 
     /// Injects and undoes one fault. Returns whether it took effect.

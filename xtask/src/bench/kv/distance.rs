@@ -19,6 +19,7 @@ use crate::bench::harness::{Bound, Report, Sample, Target, best, median, ratios}
 const TABLE: &str = "Voters at a distance";
 const LIMITS: &str = "Limit of a write on the leader";
 const LIMIT: &str = "Limit, ms";
+const MEASURED: &str = "Measured, ms";
 const ROUND_TRIP: &str = "Round trip";
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -26,6 +27,8 @@ const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// Requests per second at random times, and the connections that carry them.
 const RANDOM_RATE: u32 = 200;
 const RANDOM_CONNECTIONS: u32 = 64;
+/// The clients that write on the leader while reads are measured.
+const WRITERS: u32 = 4;
 
 #[derive(Clone, Copy)]
 enum Arrivals {
@@ -66,8 +69,9 @@ impl Distance {
             let all = match load {
                 Load::Writes if distance.is_near() => vec![Clients(clients)],
                 Load::Writes => vec![Clients(1), Clients(16), Random],
-                _ if distance.is_far() && !load.is_spread() => vec![Clients(16), Random],
-                _ => Vec::new(),
+                _ if !distance.is_far() || load.is_spread() => Vec::new(),
+                Load::Reads | Load::FollowerReads => vec![Clients(1), Clients(16), Random],
+                _ => vec![Clients(16), Random],
             };
             distance.cases.extend(all.into_iter().map(|arrivals| Case { load, arrivals }));
         }
@@ -113,8 +117,12 @@ impl Distance {
         report.add(LIMITS, round, limit);
         let mut samples = Vec::new();
         for system in systems.iter().cycle().skip(round as usize - 1).take(systems.len()) {
-            let measured = report.in_dir(|dir| self.measure(bench, system, dir));
-            samples.extend(measured.with_context(|| format!("{} at {} ms", system.name, self.ms))?);
+            for has_five in [false, true] {
+                let measured = report.in_dir(|dir| self.measure(bench, system, has_five, dir));
+                samples.extend(
+                    measured.with_context(|| format!("{} at {} ms", system.name, self.ms))?,
+                );
+            }
         }
         // The rows of one load belong together.
         samples.sort_by_key(|(index, _)| *index);
@@ -142,28 +150,40 @@ impl Distance {
         let sync = median_ms(|| file.write_all(&bytes).and_then(|()| file.sync_data()))?;
         Ok(Sample::default()
             .label(ROUND_TRIP, self.name())
-            .with("Measured, ms", network)
+            .with(MEASURED, network)
             .with("Sync, ms", sync)
             .with(LIMIT, network + sync))
     }
 
-    /// Runs all loads on one new cluster. Each sample comes with the index of its case.
-    fn measure(&self, bench: &Bench, system: &System, dir: &Path) -> Result<Vec<(usize, Sample)>> {
-        let cluster = Cluster::create(system, dir)?;
+    /// Runs the loads of one size on a new cluster. Each sample comes with the index of its case.
+    fn measure(
+        &self,
+        bench: &Bench,
+        system: &System,
+        has_five: bool,
+        dir: &Path,
+    ) -> Result<Vec<(usize, Sample)>> {
+        let runs = |case: &Case| system.runs(case.load) && case.load.has_five_voters() == has_five;
+        if !self.cases.iter().any(runs) {
+            return Ok(Vec::new());
+        }
+        let cluster = Cluster::of_size(system, dir, if has_five { 5 } else { 3 }, has_five.into())?;
         let (mut links, mut nodes) = (Vec::new(), Vec::new());
         for member in &cluster.members {
             let listen = SocketAddr::new(LOOPBACK, free_port()?);
             links.push(DelayedLink::start(member.raft, listen, self.round_trip())?);
             let flags = match system.kind {
                 // `kv` would advertise a specific address, and its peers would bypass the proxy.
-                Kind::Quorate => format!("--raft 0.0.0.0:{}", listen.port()),
+                Kind::Quorate if member.id <= 5 => format!("--raft 0.0.0.0:{}", listen.port()),
+                // Nobody connects to the observer.
+                Kind::Quorate => format!("--raft {listen}"),
                 Kind::Openraft => format!("--raft {listen} --overlap-reads"),
                 Kind::Etcd { .. } => format!("--listen-peer-urls http://{listen}"),
             };
             nodes.push(cluster.start(member, &flags.split(' ').collect::<Vec<_>>())?);
         }
         let mut samples = Vec::new();
-        for (index, case) in self.cases.iter().enumerate().filter(|(_, it)| system.runs(it.load)) {
+        for (index, case) in self.cases.iter().enumerate().filter(|(_, it)| runs(it)) {
             let (clients, rate) = match case.arrivals {
                 Arrivals::Clients(count) => (count, 0),
                 Arrivals::Random => (RANDOM_CONNECTIONS, RANDOM_RATE),
@@ -173,13 +193,16 @@ impl Distance {
                 format!("--rate={rate}"),
                 format!("--round-trip={}ms", self.ms),
                 format!("--follower={}", case.load.is_on_follower()),
+                format!("--observer={}", case.load == Load::ObserverReads),
+                format!("--writers={}", if case.load.reads() { WRITERS } else { 0 }),
             ];
             let output = bench.run_load(&cluster, &mut nodes, case.load, &flags);
             let report = output.with_context(|| case.name())?.report;
             let fastest = number(&report, "/min_us")? / 1e3;
             ensure!(
-                case.load.reads() || fastest >= f64::from(self.ms),
-                "a write took {fastest} ms, less than a round trip: the nodes bypass the proxies, \
+                (case.load.reads() && system.kind != Kind::Quorate)
+                    || fastest >= f64::from(self.ms),
+                "a request took {fastest} ms, less than a round trip: the nodes bypass the proxies, \
                  or do not wait for a majority"
             );
             let sample = bench.sample(&report)?.label(ROUND_TRIP, self.name());
@@ -193,6 +216,7 @@ impl Distance {
         use Bound::{AtLeast, AtMost};
         let (at, mut targets) = (self.name(), Vec::new());
         let limit = report.series(LIMITS, &[at.as_str()], LIMIT);
+        let round_trip = report.series(LIMITS, &[at.as_str()], MEASURED);
         for case in &self.cases {
             let load = case.name();
             let of = |system: &str, figure: &str| {
@@ -208,6 +232,14 @@ impl Distance {
                 rivals.push((P50, "the best peer", best(peers(P50), f64::min), AtMost(1.05)));
                 if self.is_far() {
                     rivals.push((P99, "the limit", limit.clone(), AtMost(1.25)));
+                }
+            } else if case.load.has_five_voters() {
+                rivals.push((P50, "the round trip", round_trip.clone(), AtMost(2.2)));
+            } else if case.load.reads() {
+                rivals.push((P50, "the round trip", round_trip.clone(), AtMost(1.15)));
+                rivals.push((P99, "the round trip", round_trip.clone(), AtMost(1.4)));
+                if case.load.is_on_follower() && !matches!(case.arrivals, Arrivals::Clients(1)) {
+                    rivals.push((P50, "the best peer", best(peers(P50), f64::min), AtMost(0.5)));
                 }
             } else {
                 rivals.push((P50, ETCD, of(ETCD, P50), AtMost(1.05)));
