@@ -30,3 +30,15 @@ jobs:
       - if: failure()
         uses: ./.github/actions/logs
         with: {name: '${{ matrix.part }}'}
+  # The library's core, its typed API and its examples.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+        with: {persist-credentials: false}
+      - run: rustup default 1.95
+      - run: cargo test --locked -p quorate-core -p quorate-driver
+      - run: cargo test --locked -p quorate-node --doc
+      - run: 'ulimit -n 4096 && cargo test --locked -p quorate-node --test node app::'
+      - run: cargo test --locked -p kv -p counters

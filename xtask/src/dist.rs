@@ -23,7 +23,8 @@ const COMPLETIONS: [(&str, &str); 3] = [
 ];
 
 /// The manual's pages on the library. They keep their paths, so that the links to them work.
-const LIBRARY_PAGES: [&str; 3] = [
+const LIBRARY_PAGES: [&str; 4] = [
+    "crates/quorate-node/src/program.md",
     "crates/quorate-node/src/app/guide.md",
     "crates/quorate-driver/src/app/format.md",
     "examples/kv/README.md",

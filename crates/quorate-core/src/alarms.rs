@@ -192,6 +192,12 @@ kinds! {
     FrequentElections = "frequent-elections",
     /// A partition move fills a disk, blocks writes or cannot end, and cannot be reverted.
     HarmfulMove = "harmful-move",
+    /// An application has a deadline, but the cluster's stored format has no clock.
+    ClockStopped = "clock-stopped",
+    /// An application's next deadline differs after its state was loaded or opened.
+    DeadlineChanged = "deadline-changed",
+    /// An application does not clear a deadline that has passed.
+    DeadlineOverdue = "deadline-overdue",
 }
 
 /// Recent incidents, each with its expiry time and message.

@@ -6,8 +6,10 @@
 //!
 #![doc = include_str!("app/format.md")]
 
+mod check;
 mod clock;
 mod codec;
+mod deadlines;
 mod error;
 mod forward;
 mod header;
@@ -31,10 +33,14 @@ use std::time::Duration;
 use quorate_core::{Epoch, Offset};
 
 #[doc(hidden)]
+pub use self::check::check;
+#[doc(hidden)]
 pub use self::clock::stamp;
 pub use self::codec::Codec;
 #[cfg(feature = "serde")]
 pub use self::codec::{Compact, Json};
+#[doc(hidden)]
+pub use self::deadlines::Deadlines;
 pub use self::error::{StateError, WriteError};
 #[doc(hidden)]
 pub use self::header::Scratch;
@@ -148,7 +154,8 @@ pub trait App: Send + Sync + 'static {
 
     /// Returns the earliest [`Context::time`] at which [`on_deadline`](App::on_deadline) has work.
     /// It must depend only on the state, including changes that are not [committed](App::commit)
-    /// yet, and must be cheap.
+    /// yet, and must be cheap. If it differs after a load or a restart, the node raises the alarm
+    /// `deadline-changed`.
     ///
     /// The clock runs while there is a deadline. The default, `None`, never starts it.
     fn next_deadline(&self) -> Option<Duration> {
@@ -157,7 +164,8 @@ pub trait App: Send + Sync + 'static {
 
     /// Handles **all** deadlines up to and including [`at.time`](Context::time). Every replica calls
     /// it at the same offset, before any command that sees this time. The rules of
-    /// [`apply`](App::apply) hold here too.
+    /// [`apply`](App::apply) hold here too. What it leaves due is handled in the next call, and raises
+    /// the alarm `deadline-overdue` after 30 seconds.
     ///
     /// # Errors
     /// This replica cannot continue.

@@ -245,8 +245,8 @@ impl DriverThread {
             Command::Snapshot(reply) => self.driver.on_snapshot_request(reply),
             Command::StorageHealth(reply) => drop(reply.send(self.driver.storage_health())),
             Command::Statistics(reply) => drop(reply.send(self.statistics(now))),
-            Command::AppReport { divergence, reply } => {
-                drop(reply.send(self.driver.on_app_report(now, divergence)));
+            Command::AppReport { alarms, reply } => {
+                drop(reply.send(self.driver.on_app_report(now, alarms)));
             }
             Command::Rival(message) => self.driver.set_rival(message),
             Command::WakeService => {

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::alarms::AlarmKind;
 use quorate_core::io::Snapshot;
 use quorate_core::message::{QuorumDescription, ReplicaDescription};
 use quorate_core::transfer::{TransferError, Transferred};
@@ -32,7 +33,7 @@ pub(crate) enum Command {
     Snapshot(oneshot::Sender<Result<Snapshot, NotTaken>>),
     StorageHealth(oneshot::Sender<StorageHealth>),
     Statistics(oneshot::Sender<NodeStatistics>),
-    AppReport { divergence: Option<String>, reply: oneshot::Sender<AppView> },
+    AppReport { alarms: Vec<(AlarmKind, String)>, reply: oneshot::Sender<AppView> },
     Rival(Option<String>),
     WakeService,
     Shutdown,
@@ -81,10 +82,10 @@ impl Handle {
         drop(self.commands.send(Command::WakeService).await);
     }
 
-    /// Sets or clears the alarm `state-diverged`. Returns `None` once the node has stopped.
-    pub(crate) async fn on_app_report(&self, divergence: Option<String>) -> Option<AppView> {
+    /// Sets the alarms about the application. Returns `None` once the node has stopped.
+    pub(crate) async fn on_app_report(&self, alarms: Vec<(AlarmKind, String)>) -> Option<AppView> {
         let (reply, view) = oneshot::channel();
-        self.commands.send(Command::AppReport { divergence, reply }).await.ok()?;
+        self.commands.send(Command::AppReport { alarms, reply }).await.ok()?;
         view.await.ok()
     }
 

@@ -1,18 +1,19 @@
 //! Replicates your own state machine across machines, with KRaft, Apache Kafka's variant of Raft.
 //! The log, snapshots, the network and voter changes are included.
 //!
-//! **Start with the guide in [`app`]**, which begins with a complete program. Import from there.
+//! Start with the program below, and continue with **the guide in [`app`]**. Import from there.
 //!
 //! 1. Implement [`app::App`]: apply a command, take a snapshot, load a snapshot.
 //! 2. Start an [`app::Replicated`] on each machine.
 //! 3. [Write](app::Replicated::write) and [read](app::Replicated::read) on any node.
-//! 4. Test with a [`testing::Cluster`] in one process.
+//! 4. Test with [`testing::check`], and with a [`testing::Cluster`] in one process.
 //!
 //! | Cargo feature | Adds |
 //! |---|---|
 //! | `serde` | `app::Json` and `app::Compact`, which encode serde types |
 //! | `security` | TLS and SASL |
-
+//!
+#![doc = include_str!("program.md")]
 #![forbid(unsafe_code)]
 
 pub mod app;
@@ -41,5 +42,10 @@ mod statistics;
 mod stopping;
 pub mod testing;
 
-#[doc(no_inline)]
+// These names would mislead on the front page. They stay compatible, and `xtask compat` checks them.
+#[doc(hidden)]
 pub use raw::*;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/library/operations.md")]
+struct Operations;

@@ -1,11 +1,11 @@
-//! A cluster in one process, for the tests of an [`App`].
+//! Tests of an [`App`]: [`check`] for a unit test, and a [`Cluster`] in one process.
 //!
-//! The nodes use real threads, files and loopback sockets. For reproducible runs with disk and
+//! A cluster's nodes use real threads, files and loopback sockets. For reproducible runs with disk and
 //! network faults, see `quorate_sim::app`.
 
 mod network;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fmt, fs};
 
@@ -17,6 +17,45 @@ use crate::app::{self, App, Builder, Replicated, Result};
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
 type Settings<A> = Box<dyn Fn(Builder<A>) -> Builder<A> + Send + Sync>;
+
+/// Checks that an application keeps its state across snapshots and restarts, and handles its
+/// deadlines. Returns the replies. It needs no runtime and no network, and waits for no timer.
+///
+/// It applies the commands a millisecond apart, and then jumps to each deadline: up to one for each
+/// command and 100 more, within 100 years. After each step it compares the state with:
+///
+/// - a new copy that loads its snapshot, and then applies the next step;
+/// - a copy that loads the snapshot over an older state;
+/// - for a state on disk, a copy that is closed and opened again.
+///
+/// They must agree in their next deadline, their replies and their [digest](App::digest). Without
+/// a digest, their snapshot items must have the same bytes, in any order.
+///
+/// `open` returns the application for a temporary directory. A state on disk must keep its files
+/// there, because the same directory is passed again to reopen it. The [guide](app#leases-and-timers)
+/// has an example.
+///
+/// # Errors
+/// A copy differs, a method fails or panics, or a deadline stays due for 3,000 calls. The message
+/// names the step, and counts commands from 1.
+pub fn check<A: App>(
+    mut open: impl FnMut(&Path) -> Result<A>,
+    commands: impl IntoIterator<Item = A::Command>,
+) -> Result<Vec<A::Reply>> {
+    let root = temporary_path()?;
+    let open = |store: usize| {
+        let dir = root.join(store.to_string());
+        fs::create_dir_all(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
+        open(&dir)
+    };
+    let replies = quorate_driver::app::check(open, commands);
+    drop(fs::remove_dir_all(&root));
+    replies
+}
+
+fn temporary_path() -> Result<PathBuf> {
+    Ok(std::env::temp_dir().join(format!("quorate-{}", crate::random_directory_id()?)))
+}
 
 /// Nodes with the ids 1, 2, 3 and so on, in a temporary directory. Dropping it stops the nodes and
 /// deletes the directory.
@@ -53,7 +92,7 @@ impl<A: App> Cluster<A> {
         settings: impl Fn(Builder<A>) -> Builder<A> + Send + Sync + 'static,
     ) -> Result<Cluster<A>> {
         let mut cluster = Cluster {
-            dir: std::env::temp_dir().join(format!("quorate-{}", crate::random_directory_id()?)),
+            dir: temporary_path()?,
             nodes: Vec::new(),
             network: Network::default(),
             app: Box::new(app),

@@ -5,6 +5,9 @@
 //! run fails if a command is applied twice, if a reply or a digest differs between replicas, if a
 //! snapshot does not restore the state, or if the application returns an error or panics.
 //!
+//! A run lasts about 30 simulated seconds and waits for no later deadline, and every restart gets an
+//! empty store. `quorate_node::testing::check` covers both: use it too.
+//!
 //! `examples/counter.rs` is a complete example.
 
 mod checked;

@@ -177,3 +177,16 @@ impl App for Counters {
         Ok(transaction.commit()?)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_state_outlasts_snapshots_and_restarts() {
+        let increment = || Command::Increment("a".to_owned());
+        let commands = [increment(), Command::Put("file".to_owned(), vec![7; 10]), increment()];
+        let replies = quorate_node::testing::check(|dir| Counters::new(&dir.join("db")), commands);
+        assert_eq!(replies.unwrap(), [1, 10, 2]);
+    }
+}

@@ -20,6 +20,10 @@ impl Store {
         self.inner.get(key)
     }
 
+    pub(crate) fn time_to_live(&self, key: &[u8], now: Duration) -> i64 {
+        self.inner.time_to_live(key, now)
+    }
+
     /// Applies a command that has no place in the log. Only expiry uses the context.
     fn restore(&mut self, command: Command) -> Result<()> {
         self.change(&Context::new(Offset::ZERO, Epoch(0), 0), command).map(drop)

@@ -24,11 +24,19 @@ pub(crate) async fn execute(kv: &Replicated<Store>, request: &[&[u8]]) -> Result
             let command = Command::SetWith { key: own(key), value: own(value), if_absent, ttl_ms };
             Ok(if write(kv, command).await? == Frame::Integer(1) { ok(()) } else { Frame::Null })
         }
-        (b"TTL", [key]) => write(kv, Command::TimeToLive { key: own(key) }).await,
+        (b"TTL", [key]) => {
+            let seconds = kv.read(|store| store.time_to_live(key, kv.status().time)).await;
+            seconds.map(Frame::Integer).map_err(coded("NOTAPPLIED"))
+        }
+        (b"DELEX", [key, option, expected]) if option.eq_ignore_ascii_case(b"IFEQ") => {
+            write(kv, Command::DeleteIf { key: own(key), expected: own(expected) }).await
+        }
         (b"DEL", keys @ [_, ..]) => {
             write(kv, Command::Delete { keys: keys.iter().map(|key| own(key)).collect() }).await
         }
-        (b"INCR", [key]) => write(kv, Command::Increment { key: own(key) }).await,
+        (b"INCR", [key]) | (b"INCRBY", [key, b"1"]) => {
+            write(kv, Command::Increment { key: own(key) }).await
+        }
         (b"CAS", [key, expected, value]) => {
             let (key, expected, value) = (own(key), own(expected), own(value));
             write(kv, Command::CompareAndSet { key, expected, value }).await
@@ -53,7 +61,7 @@ pub(crate) async fn execute(kv: &Replicated<Store>, request: &[&[u8]]) -> Result
         }
         _ => Err(format!(
             "ERR cannot run '{}' with {} arguments; use GET key, SET key value [NX] \
-             [EX seconds | PX milliseconds], TTL key, DEL key..., \
+             [EX seconds | PX milliseconds], TTL key, DEL key..., DELEX key IFEQ value, \
              INCR key, CAS key expected value, PING, INFO, ADDVOTER id address, REMOVEVOTER id \
              or TRANSFER id",
             excerpt(name),

@@ -1,4 +1,4 @@
-//! Connections that speak RESP2, the Redis protocol. This file does not depend on Quorate, because
+//! Connections that speak the Redis protocol. This file does not depend on Quorate, because
 //! `bench/openraft` shares it.
 
 use std::convert::Infallible;
@@ -47,11 +47,16 @@ pub(crate) async fn serve(listener: TcpListener, kv: &impl Execute) -> Infallibl
 async fn converse(mut stream: TcpStream, kv: &impl Execute) -> Result<()> {
     stream.set_nodelay(true)?;
     let (mut input, mut output, mut consumed) = (Vec::new(), Vec::new(), 0);
+    let mut protocol = 2;
     loop {
         let pending = &input[consumed..input.len().min(consumed + MAX_REQUEST_BYTES)];
         match parse(pending) {
             Ok(Some((request, length))) => {
-                respond(kv.execute(&request).await, &mut output)?;
+                let response = match request[0].eq_ignore_ascii_case(b"HELLO") {
+                    true => hello(&request[1..], &mut protocol),
+                    false => kv.execute(&request).await,
+                };
+                respond(response, protocol, &mut output)?;
                 consumed += length;
                 if output.len() >= BUFFER_BYTES {
                     stream.write_all(&output).await?;
@@ -69,7 +74,7 @@ async fn converse(mut stream: TcpStream, kv: &impl Execute) -> Result<()> {
             }
             failed => {
                 let reason = failed.err().unwrap_or("a request is limited to 1 MiB");
-                respond(Err(format!("ERR Protocol error: {reason}")), &mut output)?;
+                respond(Err(format!("ERR Protocol error: {reason}")), protocol, &mut output)?;
                 stream.write_all(&output).await?;
                 stream.shutdown().await?;
                 // Closing with unread input would reset the connection, and lose the response.
@@ -116,9 +121,35 @@ fn parse(input: &[u8]) -> Result<Option<Request<'_>>, &'static str> {
     Ok(Some((words, at)))
 }
 
-fn respond(response: Result<Frame, String>, output: &mut Vec<u8>) -> Result<()> {
+/// Selects the version of the protocol.
+fn hello(arguments: &[&[u8]], protocol: &mut i64) -> Result<Frame, String> {
+    *protocol = match arguments {
+        [] => *protocol,
+        [b"2"] => 2,
+        [b"3"] => 3,
+        [_] => return Err("NOPROTO unsupported protocol version".to_owned()),
+        _ => return Err("ERR HELLO takes only a version; there is no authentication".to_owned()),
+    };
+    let names =
+        ["server", "kv", "mode", "standalone", "proto"].map(|it| Frame::BulkString(it.into()));
+    Ok(Frame::Array(names.into_iter().chain([Frame::Integer(*protocol)]).collect()))
+}
+
+fn respond(response: Result<Frame, String>, protocol: i64, output: &mut Vec<u8>) -> Result<()> {
     // A line break would end an error early.
     let frame = response.unwrap_or_else(|error| Frame::Error(error.replace(char::is_control, " ")));
+    // Only these two differ in RESP3. Every array here holds names and values.
+    let frame = match (protocol, frame) {
+        (3, Frame::Null) => {
+            output.extend(b"_\r\n");
+            return Ok(());
+        }
+        (3, Frame::Array(pairs)) => {
+            output.extend(format!("%{}\r\n", pairs.len() / 2).bytes());
+            return pairs.into_iter().try_for_each(|it| respond(Ok(it), protocol, output));
+        }
+        (_, frame) => frame,
+    };
     let start = output.len();
     output.resize(start + frame.encode_len(false), 0);
     // `encode_len` overestimates some large integers.

@@ -20,7 +20,8 @@ pub(crate) enum Command {
     Increment { key: Bytes },
     CompareAndSet { key: Bytes, expected: Bytes, value: Bytes },
     SetWith { key: Bytes, value: Bytes, if_absent: bool, ttl_ms: Option<u64> },
-    // Only a command sees the clock.
+    DeleteIf { key: Bytes, expected: Bytes },
+    // Only the logs of version 1 have this command.
     TimeToLive { key: Bytes },
 }
 
@@ -33,6 +34,14 @@ enum Item {
 impl Store {
     pub(crate) fn get(&self, key: &[u8]) -> Option<Bytes> {
         self.values.get(key).cloned()
+    }
+
+    /// The remaining seconds, or -1 for a key without a deadline, or -2 for no key.
+    pub(crate) fn time_to_live(&self, key: &[u8], now: Duration) -> i64 {
+        let Some(end) = self.expiry.by_key.get(key) else {
+            return if self.values.contains_key(key) { -1 } else { -2 };
+        };
+        ((end.saturating_sub(now).as_millis() + 500) / 1000).try_into().unwrap_or(i64::MAX)
     }
 
     fn set(&mut self, key: Bytes, value: Bytes, deadline: Option<Duration>) -> i64 {
@@ -70,12 +79,10 @@ impl App for Store {
             Command::SetWith { key, value, ttl_ms, .. } => {
                 Some(self.set(key, value, ttl_ms.map(|ms| at.time + Duration::from_millis(ms))))
             }
-            Command::TimeToLive { key } => match self.expiry.by_key.get(&key) {
-                Some(end) => {
-                    ((end.saturating_sub(at.time).as_millis() + 500) / 1000).try_into().ok()
-                }
-                None => Some(if self.values.contains_key(&key) { -1 } else { -2 }),
-            },
+            Command::TimeToLive { key } => Some(self.time_to_live(&key, at.time)),
+            Command::DeleteIf { key, expected } => {
+                Some(if self.values.get(&key) == Some(&expected) { self.delete(&key) } else { 0 })
+            }
             Command::Delete { keys } => Some(keys.iter().map(|key| self.delete(key)).sum()),
             Command::Increment { key } => self.increment(key),
             Command::CompareAndSet { key, expected, value } => {
@@ -114,11 +121,15 @@ impl App for Store {
     }
 
     fn version(&self) -> u32 {
-        1
+        2
     }
 
     fn required_version(command: &Command) -> u32 {
-        matches!(command, Command::SetWith { .. } | Command::TimeToLive { .. }).into()
+        match command {
+            Command::DeleteIf { .. } => 2,
+            Command::SetWith { .. } | Command::TimeToLive { .. } => 1,
+            _ => 0,
+        }
     }
 }
 
@@ -154,6 +165,7 @@ impl Codec for Command {
             }
             Command::TimeToLive { key } => encode(b'T', [key], out),
             Command::Delete { keys } => encode(b'D', keys, out),
+            Command::DeleteIf { key, expected } => encode(b'E', [key, expected], out),
             Command::Increment { key } => encode(b'I', [key], out),
             Command::CompareAndSet { key, expected, value } => {
                 encode(b'C', [key, expected, value], out)
@@ -178,6 +190,7 @@ impl Codec for Command {
             }
             b'T' => Command::TimeToLive { key: next()? },
             b'D' => Command::Delete { keys: arguments.collect() },
+            b'E' => Command::DeleteIf { key: next()?, expected: next()? },
             b'I' => Command::Increment { key: next()? },
             b'C' => Command::CompareAndSet { key: next()?, expected: next()?, value: next()? },
             _ => return Err(format!("unknown command tag {tag}").into()),
@@ -193,4 +206,32 @@ fn encode<'a>(tag: u8, of: impl IntoIterator<Item = &'a Bytes>, out: &mut Vec<u8
         out.extend_from_slice(argument);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_and_deadlines_outlast_snapshots() {
+        let lock = |key: &'static str, ms| Command::SetWith {
+            key: key.into(),
+            value: "me".into(),
+            if_absent: true,
+            ttl_ms: Some(ms),
+        };
+        let release =
+            |owner: &'static str| Command::DeleteIf { key: "a".into(), expected: owner.into() };
+        let commands = [
+            lock("a", 60_000),
+            lock("a", 1),
+            lock("b", 86_400_000),
+            Command::TimeToLive { key: "a".into() },
+            release("you"),
+            release("me"),
+            Command::Increment { key: "n".into() },
+        ];
+        let replies = quorate_node::testing::check(|_| Ok(Store::default()), commands).unwrap();
+        assert_eq!(replies, [1, 0, 1, 60, 0, 1, 1].map(Some));
+    }
 }

@@ -228,3 +228,21 @@ fn errors_tell_not_applied_from_unknown() {
     })
     .unwrap();
 }
+
+#[test]
+fn a_client_of_protocol_3_takes_and_releases_a_lock() {
+    let cluster = Cluster::format(1);
+    let (_node, mut client) = cluster.start(0, 60_000);
+    assert!(client.call("HELLO 4").starts_with("-NOPROTO "));
+    assert_eq!([client.call("GET lock"), client.call("hello 3")], ["$-1", "%3"]);
+    assert_eq!([(); 6].map(|()| client.send(""))[4..], ["proto", ":3"]);
+    for (command, response) in [
+        ("SET lock a NX EX 9000", "+OK"),
+        ("SET lock b NX", "_"),
+        ("DELEX lock IFEQ b", ":0"),
+        ("DELEX lock IFEQ a", ":1"),
+        ("GET lock", "_"),
+    ] {
+        assert_eq!(client.call(command), response, "{command}");
+    }
+}

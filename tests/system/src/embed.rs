@@ -16,7 +16,7 @@ use crate::step::{cargo, output, root, step, succeed, target};
 
 const CHECK: &str = "embed";
 
-const GUIDE: &str = "crates/quorate-node/src/app/guide.md";
+const GUIDE: &str = "crates/quorate-node/src/program.md";
 /// The section whose first two code blocks are the dependencies and the program.
 const HEADING: &str = "# A complete program\n";
 const MAX_LINES: usize = 60;

@@ -18,6 +18,12 @@ const STRIDE: u64 = 10_000_000;
 
 /// Makes the items that `doc` re-exports from other Quorate crates its own.
 pub(super) fn inline(mut doc: Value, load: impl Fn(&str) -> Result<Value>) -> Result<Value> {
+    // The root of `quorate_node` hides `raw::*` from its front page, but programs still import it.
+    for item in doc["index"].as_object_mut().context("no index")?.values_mut() {
+        if item["inner"]["use"]["is_glob"] == true {
+            item["attrs"] = Value::Array(Vec::new());
+        }
+    }
     let mut imports = Vec::new();
     for (id, item) in doc["index"].as_object().context("no index")? {
         let summary = &doc["paths"][item["inner"]["use"]["id"].to_string()];

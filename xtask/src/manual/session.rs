@@ -20,7 +20,7 @@ use crate::{binary, confine};
 
 const TIMEOUT: Duration = Duration::from_secs(900);
 
-const GUIDE: &str = "crates/quorate-node/src/app/guide.md";
+const GUIDE: &str = "crates/quorate-node/src/program.md";
 
 /// The scripts of a Kafka release, which its Maven artifacts lack, and their main classes.
 const KAFKA_SCRIPTS: [(&str, &str); 5] = [

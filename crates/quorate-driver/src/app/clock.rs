@@ -14,7 +14,7 @@ use quorate_core::{Epoch, Instant};
 use super::{Codec, Result, record};
 
 /// Limits the rate of the leader's own stamps, also if the application leaves a deadline due.
-const MIN_TICK: Duration = Duration::from_millis(10);
+pub(super) const MIN_TICK: Duration = Duration::from_millis(10);
 /// Bounds the time that the clock loses at a leader change, besides the election itself.
 const MAX_TICK: Duration = Duration::from_secs(1);
 

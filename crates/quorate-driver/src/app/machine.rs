@@ -14,7 +14,9 @@ use quorate_wire::message::{EnvelopeRequest, EnvelopeResponse};
 use super::clock::Stamper;
 use super::forward::{Forward, put_rejection};
 use super::state::State;
-use super::{App, Applied, Level, Reports, SharedState, StateError, header, record, reports};
+use super::{
+    App, Applied, Deadlines, Level, Reports, SharedState, StateError, header, record, reports,
+};
 use crate::lane::failure;
 use crate::service::{ApiSpec, Authorizer, Context, Service, ServiceEvent, ServiceRequest};
 use crate::{CommittedBatch, Leadership, SnapshotReader, SnapshotRecords, StateMachine};
@@ -110,6 +112,12 @@ impl<A: App> Machine<A> {
     #[doc(hidden)]
     pub fn reports(&self) -> Reports {
         self.reports.clone()
+    }
+
+    /// Returns the applied time and the alarms about deadlines.
+    #[doc(hidden)]
+    pub fn deadlines(&self) -> Deadlines {
+        self.state.deadlines.clone()
     }
 
     /// Returns the records of a snapshot of the current state, unless the application has failed.

@@ -3,6 +3,9 @@
 use super::error::guarded;
 use super::{App, Codec, Result, header, record};
 
+/// The bit of the stored number of items that marks a state in memory.
+const IN_MEMORY: u64 = 1 << 63;
+
 /// Describes a state that has applied no command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Origin {
@@ -12,6 +15,8 @@ pub(super) struct Origin {
     /// The sum of the FNV-1a hashes of their records. Equal states can differ in it.
     hash: u64,
     digest: Option<u64>,
+    /// Whether the first leader has marked its state as one in memory.
+    pub(super) is_in_memory: bool,
 }
 
 impl Origin {
@@ -33,7 +38,23 @@ impl Origin {
             hash = hash.wrapping_add(record.iter().fold(0xcbf2_9ce4_8422_2325, step));
             items += u64::from(record::split(&record)?.0 == record::STATE);
         }
-        Ok(Some(Origin { version: app.version(), items, hash, digest: header::digest(app) }))
+        Ok(Some(Origin {
+            version: app.version(),
+            items,
+            hash,
+            digest: header::digest(app),
+            is_in_memory: false,
+        }))
+    }
+
+    pub(super) fn in_memory(self) -> Origin {
+        Origin { is_in_memory: true, ..self }
+    }
+
+    /// Converts to or from the stored fields. Release 0.1.3 must not compare a state in memory.
+    fn masked(self) -> Origin {
+        let (version, items) = (self.version ^ header::VERSION_MASK, self.items ^ IN_MEMORY);
+        if self.is_in_memory { Origin { version, items, ..self } } else { self }
     }
 
     /// Returns `None` if that cannot be proved either way.
@@ -67,15 +88,12 @@ impl Origin {
 
 impl Codec for Origin {
     fn encode(&self, out: &mut Vec<u8>) -> Result<()> {
-        (self.version, self.items, self.hash, self.digest).encode(out)
+        let Origin { version, items, hash, digest, .. } = self.masked();
+        (version, items, hash, digest).encode(out)
     }
 
     fn decode(bytes: &[u8]) -> Result<Origin> {
-        Codec::decode(bytes).map(|(version, items, hash, digest)| Origin {
-            version,
-            items,
-            hash,
-            digest,
-        })
+        let (version, items, hash, digest) = Codec::decode(bytes)?;
+        Ok(Origin { version, items, hash, digest, is_in_memory: items >= IN_MEMORY }.masked())
     }
 }

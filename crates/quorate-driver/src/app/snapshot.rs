@@ -112,7 +112,7 @@ impl Snapshot {
             let failure = record.as_ref().err().map(|reason| failure(reason));
             record.into_iter().flat_map(split).chain(failure.into_iter().flatten())
         });
-        let header = (level.format > 2).then(|| record::with_value(record::HEADER, header));
+        let header = (level.format > 2).then(|| header.records()).into_iter().flatten();
         let level = can_split.then(|| level.record()).into_iter().chain(header);
         Box::new(level.chain(sessions.records()).chain(state).chain([end()]))
     }

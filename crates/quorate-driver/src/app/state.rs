@@ -13,8 +13,8 @@ use super::origin::Origin;
 use super::record::{self, Body, Record};
 use super::sessions::Sessions;
 use super::{
-    App, Codec, Context, Result, SessionId, SharedState, Snapshot, SnapshotReader, StateError,
-    WriteError,
+    App, Codec, Context, Deadlines, Result, SessionId, SharedState, Snapshot, SnapshotReader,
+    StateError, WriteError,
 };
 use crate::{CommittedBatch, SnapshotRecords};
 
@@ -58,11 +58,14 @@ pub(super) struct State<A> {
     pub(super) header: Header,
     /// The application's next deadline, as of the last commit.
     pub(super) deadline: Option<Duration>,
+    /// The time since which each call of `on_deadline` has left a deadline due.
+    overdue_since: Option<Duration>,
+    pub(super) deadlines: Deadlines,
     /// This node's state before its first command, if it is one of the cluster's first voters.
     pub(super) own_origin: Option<Origin>,
     pub(super) scratch: Option<Scratch<A>>,
     pub(super) ignores_digest: bool,
-    sessions: Sessions,
+    pub(super) sessions: Sessions,
 }
 
 impl<A: App> State<A> {
@@ -73,12 +76,15 @@ impl<A: App> State<A> {
     ) -> Result<State<A>, StateError> {
         let (mut sessions, mut level, mut version) = (Sessions::default(), Level::FIRST, 0);
         let (mut header, mut deadline) = (Header::default(), None);
+        let deadlines = Deadlines::default();
         let stored = guarded(|| {
             let restore = |entries: Vec<_>| {
                 restore(&entries, cluster, &mut sessions, &mut level, &mut header)
             };
             let stored = app.open()?.map(restore).transpose()?;
             (version, deadline) = (app.version(), app.next_deadline());
+            deadlines.on_restored(header.compare_deadline(&app, "`App::open`"));
+            deadlines.on_committed(header.clock.time, None);
             level.check_version(version).map(|()| stored)
         });
         let stored = stored.map_err(StateError::Open)?;
@@ -102,6 +108,8 @@ impl<A: App> State<A> {
             is_digest_due: false,
             header,
             deadline,
+            overdue_since: None,
+            deadlines,
             own_origin: None,
             scratch: None,
             ignores_digest: false,
@@ -178,15 +186,22 @@ impl<A: App> State<A> {
                 return Ok(Ok(None));
             }
             Body::Stamp(_) => {
-                if app.next_deadline().is_some_and(|deadline| deadline <= time) {
+                let is_due = |app: &A| app.next_deadline().is_some_and(|deadline| deadline <= time);
+                let since = self.overdue_since.take().unwrap_or(time);
+                if is_due(app) {
                     guarded(|| app.on_deadline(&at))
                         .map_err(|it| format!("`on_deadline`: {it}"))?;
+                    self.overdue_since = is_due(app).then_some(since);
                 }
                 return Ok(Ok(None));
             }
             Body::Origin(first) => {
-                let own = self.own_origin.map_or_else(|| Origin::of(app), |own| Ok(Some(own)))?;
-                own.map_or(Ok(()), |own| own.check(&first, false))?;
+                // The program alone defines a state in memory, and a later build may begin otherwise.
+                if !first.is_in_memory || self.resumed.is_some() {
+                    let own =
+                        self.own_origin.map_or_else(|| Origin::of(app), |own| Ok(Some(own)))?;
+                    own.map_or(Ok(()), |own| own.check(&first, false))?;
+                }
                 self.header.origin = Some(first);
                 return Ok(Ok(None));
             }
@@ -220,7 +235,9 @@ impl<A: App> State<A> {
             self.level = level;
             app.load(&mut reader)?;
             reader.finish()?;
+            self.overdue_since = None;
             self.commit(app, id)?;
+            self.deadlines.on_restored(self.header.compare_deadline(app, "`App::load`"));
             Ok(self.check_digest(app)?)
         });
         loaded.map_err(|error| format!("cannot load snapshot {id}: {error}"))
@@ -235,7 +252,7 @@ impl<A: App> State<A> {
         }
         Err(format!(
             "{error}. Do not restart the other nodes, which may have the only sound state. The \
-             guide has the next steps under \"Detecting divergence\", and \
+             manual has the next steps under \"Detecting divergence\", and \
              `Builder::ignore_snapshot_digest` starts this node regardless"
         ))
     }
@@ -246,15 +263,19 @@ impl<A: App> State<A> {
             (needs_digest.then(|| header::digest(app)).flatten(), guarded(|| app.snapshot()))
         })?;
         let header = Header { digest: digest.map(|digest| (self.version, digest)), ..self.header };
+        let header = header.with_deadline(self.version, self.deadline);
         let mut snapshot = snapshot.unwrap_or_else(Snapshot::failed);
         if let Some(scratch) = &self.scratch {
-            snapshot = header.verify(snapshot, scratch.clone());
+            snapshot = header.verify(snapshot, scratch.clone(), self.deadlines.clone());
         }
         Some(snapshot.into_records(self.level, &header, &self.sessions))
     }
 
     fn commit(&mut self, app: &mut A, position: OffsetAndEpoch) -> Result<()> {
         (self.position, self.deadline) = (position, app.next_deadline());
+        let time = self.header.clock.time;
+        self.overdue_since.take_if(|_| self.deadline.is_none_or(|deadline| time < deadline));
+        self.deadlines.on_committed(time, self.overdue_since);
         let sessions = self.sessions.take_changes();
         if self.resumed.is_none() {
             return Ok(());
@@ -267,7 +288,7 @@ impl<A: App> State<A> {
         position.offset.0.encode(&mut entry)?;
         position.epoch.0.encode(&mut entry)?;
         if self.level.format > 2 {
-            put_field(&self.header, &mut entry)?;
+            put_field(&self.header.with_deadline(self.version, self.deadline), &mut entry)?;
         }
         if self.level.format > 1 {
             put_field(&self.cluster, &mut entry)?;

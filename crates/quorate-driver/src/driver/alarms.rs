@@ -48,8 +48,8 @@ pub(super) struct Alarms {
     pub(super) attendance: Attendance,
     /// The message of the alarm `two-histories`.
     pub(super) rival: Option<String>,
-    /// The message of the alarm `state-diverged`.
-    pub(super) divergence: Option<String>,
+    /// The alarms about an application, with their messages.
+    pub(super) of_app: Vec<(AlarmKind, String)>,
     pub(super) pool: PoolStatus,
 }
 
@@ -90,12 +90,10 @@ impl Alarms {
                  cause, and the node tries again by itself. The error is: {reason}"
             )
         });
-        let own = [
-            (AlarmKind::TwoHistories, self.rival.clone()),
-            (AlarmKind::SnapshotsFailing, failing),
-            (AlarmKind::StateDiverged, self.divergence.clone()),
-        ];
+        let own =
+            [(AlarmKind::TwoHistories, self.rival.clone()), (AlarmKind::SnapshotsFailing, failing)];
         alarms.extend(own.into_iter().filter_map(|(kind, it)| Some(Alarm::new(kind, node, it?))));
+        alarms.extend(self.of_app.iter().map(|(kind, it)| Alarm::new(*kind, node, it.clone())));
         self.attendance.add_alarms(now, node, &mut alarms);
         alarms
     }
@@ -104,6 +102,10 @@ impl Alarms {
     pub(super) fn on_snapshot(&mut self, error: Option<&str>) {
         let printable = |c: char| if c.is_control() { ' ' } else { c };
         self.snapshot_error = error.map(|text| text.chars().take(300).map(printable).collect());
+    }
+
+    pub(super) fn has_diverged(&self) -> bool {
+        self.of_app.iter().any(|(kind, _)| *kind == AlarmKind::StateDiverged)
     }
 
     pub(super) fn snapshot_error(&self) -> Option<&str> {

@@ -194,8 +194,7 @@ impl<R: Replies> Driver<R> {
         response.directory_id = directory.map_or(Uuid::ZERO, |it| Uuid(*it.as_bytes()));
         response.pool_fingerprint = self.spares.as_ref().map_or(0, |it| it.fingerprint);
         response.is_under_repair = self.replica.is_under_repair();
-        response.can_lead &=
-            self.replica.guards().next().is_none() && self.alarms.divergence.is_none();
+        response.can_lead &= self.replica.guards().next().is_none() && !self.alarms.has_diverged();
         self.actions.extension_responses.push((id, ExtensionResponse::DescribeApply(Ok(response))));
     }
 

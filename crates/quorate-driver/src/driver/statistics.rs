@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::alarms::AlarmKind;
 use quorate_core::io::{Content, Event, Write};
 use quorate_core::message::QuorumDescription;
 use quorate_core::{Endpoint, Epoch, Instant, NodeId, Offset, Replica};
@@ -210,15 +211,15 @@ impl<R: Replies> Driver<R> {
         }
     }
 
-    /// Sets the message of the alarm `state-diverged`. Returns the progress of all replicas if this
+    /// Sets the alarms about the application. Returns the progress of all replicas if this
     /// one leads, and the reason why its snapshots fail.
     #[doc(hidden)]
     pub fn on_app_report(
         &mut self,
         now: Instant,
-        divergence: Option<String>,
+        alarms: Vec<(AlarmKind, String)>,
     ) -> (Option<QuorumDescription>, Option<String>) {
-        self.alarms.divergence = divergence;
+        self.alarms.of_app = alarms;
         (self.replica.describe_quorum(now), self.alarms.snapshot_error().map(str::to_owned))
     }
 

@@ -147,7 +147,7 @@ impl<A: App> Builder<A> {
     ///
     /// With an explicit amount, a snapshot of 16 MiB or more delays the next one until writes pause
     /// for 100 ms. That delay ends after 30 seconds, or at four times the snapshot's size in log.
-    /// The [guide](super#disk-space) gives the resulting size of the directory.
+    /// "Disk space" in the manual gives the resulting size of the directory.
     pub fn snapshot_bytes(self, snapshot_bytes: u64) -> Self {
         Builder { snapshot_bytes: Some(snapshot_bytes), ..self }
     }
@@ -281,6 +281,7 @@ impl<A: App> Builder<A> {
         let mut machine =
             Machine::open(app, cluster, writer, |at| directory.has_position(at), report)?
                 .with_authorizer(self.authorizer);
+        link.deadlines.get_or_init(|| machine.deadlines());
         link.set_resumed(crate::StateMachine::resumes_at(&machine));
         let (state, core) = (machine.state(), config.core.clone());
         let reports = machine.reports();

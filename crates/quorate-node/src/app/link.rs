@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_core::voters::VoterSet;
 use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch};
-use quorate_driver::app::{Output, Proposal, Update, WriteError, Writer};
+use quorate_driver::app::{Deadlines, Output, Proposal, Update, WriteError, Writer};
 use quorate_driver::driver::StopReason;
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 
@@ -30,8 +30,8 @@ pub(super) struct Link<R> {
     /// Whether a majority of the voters has another digest.
     is_outvoted: AtomicBool,
     pub(super) serves_when_outvoted: bool,
-    /// Whether a deadline has long been waiting for the stored format.
-    pub(super) is_clock_stopped: AtomicBool,
+    /// Set once the application is open.
+    pub(super) deadlines: OnceLock<Deadlines>,
     pub(super) clock: Clock,
     pub(super) timeout: Duration,
     pub(super) status: watch::Sender<Status>,
@@ -51,7 +51,7 @@ impl<R> Link<R> {
             failure: OnceLock::new(),
             is_outvoted: AtomicBool::new(false),
             serves_when_outvoted: false,
-            is_clock_stopped: AtomicBool::new(false),
+            deadlines: OnceLock::new(),
             clock: Clock::start(),
             timeout,
             status: watch::Sender::new(Status::new(id)),
@@ -144,7 +144,11 @@ impl<R> Link<R> {
     }
 
     fn set_applied(&self, applied: Offset) {
-        self.status.send_modify(|status| status.applied = applied);
+        self.status.send_modify(|status| (status.applied, status.time) = (applied, self.time()));
+    }
+
+    pub(super) fn time(&self) -> Duration {
+        self.deadlines.get().map_or(Duration::ZERO, Deadlines::time)
     }
 
     pub(super) fn set_voters(&self, voters: &VoterSet) {

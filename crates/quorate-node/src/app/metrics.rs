@@ -149,12 +149,7 @@ impl<A: App> Replicated<A> {
         let findings = quorate_admin::diagnose_node(&node.view);
         let mut readiness = self.0.readiness.lock().unwrap_or_else(PoisonError::into_inner);
         let not_ready = readiness.not_ready(Instant::now(), &node, &findings);
-        let mut metrics = Metrics::new(self.status(), not_ready, node);
-        if self.0.link.is_clock_stopped.load(std::sync::atomic::Ordering::Relaxed) {
-            let (code, message) = ("clock-stopped".into(), super::reporter::CLOCK_STOPPED.into());
-            metrics.alarms.push(Alarm { code, node: metrics.status.id, message });
-        }
-        metrics
+        Metrics::new(self.status(), not_ready, node)
     }
 }
 

@@ -143,7 +143,8 @@ impl<A: App> Replicated<A> {
 
     /// Returns this node's current status. It does not wait.
     pub fn status(&self) -> Status {
-        self.0.link.status.borrow().clone()
+        // Readers see a batch before its status is published.
+        Status { time: self.0.link.time(), ..self.0.link.status.borrow().clone() }
     }
 
     /// Subscribes to the status, which changes with every applied batch. Keep borrows of the value

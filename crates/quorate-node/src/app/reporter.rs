@@ -1,9 +1,9 @@
 //! The task that reports a node's version and digest to the leader. On the leader, it also appends
 //! the records that change the level and ask for digests.
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use quorate_core::alarms::AlarmKind;
 use quorate_core::message::{ErrorCode, QuorumDescription};
 use quorate_core::{Epoch, Instant, NodeId};
 use quorate_driver::LeaderToken;
@@ -17,8 +17,8 @@ const FIRST_INTERVAL: Duration = Duration::from_millis(25);
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The time for which a deadline waits for the stored format before an alarm.
 const DEADLINE_WARNING: Duration = Duration::from_secs(10);
-pub(super) const CLOCK_STOPPED: &str = "no deadline passes until the cluster has stored format 3; \
-    upgrade and start all voters and observers, and check `max_format`";
+const CLOCK_STOPPED: &str = "no deadline passes until the cluster has stored format 3. \
+    Upgrade and start all voters and observers, and check `max_format`";
 /// An observer counts until it has not fetched for this long, so that it can restart.
 const OBSERVER_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -42,7 +42,12 @@ impl<R: Send + 'static> Sender<R> {
                 _ => self.reports.on_report(clock.now(), &request).ok(),
             };
             response.as_deref().map(on_response);
-            let quorum = self.publish().await.filter(|quorum| quorum.epoch == epoch);
+            if !self.reports.has_waiting_deadline() {
+                waits_since = clock.now();
+            }
+            let is_clock_stopped = clock.now().since(waits_since) >= DEADLINE_WARNING;
+            let quorum =
+                self.publish(is_clock_stopped).await.filter(|quorum| quorum.epoch == epoch);
             if let (Some(token), Some(quorum)) = (&token, quorum) {
                 let now = clock.now();
                 let mut records = Vec::from_iter(self.next_level(now, elected_at, &quorum));
@@ -55,13 +60,6 @@ impl<R: Send + 'static> Sender<R> {
                     drop(self.handle.append(token, records));
                 }
                 self.hand_over_if_diverged(&quorum).await;
-            }
-            if !self.reports.has_waiting_deadline() {
-                waits_since = clock.now();
-            }
-            let is_stopped = clock.now().since(waits_since) >= DEADLINE_WARNING;
-            if !self.link.is_clock_stopped.swap(is_stopped, Relaxed) && is_stopped {
-                tracing::warn!("{CLOCK_STOPPED}");
             }
             sleep(interval).await;
             interval = INTERVAL.min(interval * 2).min(self.digest_interval.max(FIRST_INTERVAL));
@@ -98,11 +96,14 @@ impl<R: Send + 'static> Sender<R> {
     }
 
     /// Updates the alarms and the status, and returns the leader's view of the replicas.
-    async fn publish(&self) -> Option<QuorumDescription> {
+    async fn publish(&self, is_clock_stopped: bool) -> Option<QuorumDescription> {
         let divergence = self.reports.divergence();
         self.link.set_rivals(divergence.as_ref().map_or(&[], |it| &it.rivals));
         let (at, message) = divergence.map(|it| (it.at, it.message)).unzip();
-        let (quorum, error) = self.handle.on_app_report(message).await?;
+        let mut alarms = self.link.deadlines.get().map_or(Vec::new(), |it| it.alarms());
+        alarms.extend(message.map(|message| (AlarmKind::StateDiverged, message)));
+        alarms.extend(is_clock_stopped.then(|| (AlarmKind::ClockStopped, CLOCK_STOPPED.into())));
+        let (quorum, error) = self.handle.on_app_report(alarms).await?;
         self.link.status.send_if_modified(|status| {
             let is_changed = (status.diverged_at, &status.snapshot_error) != (at, &error);
             (status.diverged_at, status.snapshot_error) = (at, error);

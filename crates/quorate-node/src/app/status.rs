@@ -1,5 +1,7 @@
 //! The status of a node.
 
+use std::time::Duration;
+
 use quorate_core::{Epoch, NodeId, Offset};
 
 use super::Stopped;
@@ -18,6 +20,10 @@ pub struct Status {
     pub voters: Vec<i32>,
     /// The offset below which this node has applied the log.
     pub applied: Offset,
+    /// The [replicated clock](super::Context::time) in the applied state. Inside a read,
+    /// [`status`](super::Replicated::status) gives the time of the state being read. While there is a
+    /// deadline, it advances at least once a second, so a remaining time can appear that much longer.
+    pub time: Duration,
     /// The stored format of the applied state. See [`Builder::max_format`](super::Builder::max_format).
     pub format: u8,
     /// The lowest [version](super::App::version) among the voters and the running observers, once
@@ -39,6 +45,7 @@ impl Status {
             leader: None,
             voters: Vec::new(),
             applied: Offset::ZERO,
+            time: Duration::ZERO,
             format: 1,
             lowest_version: None,
             diverged_at: None,

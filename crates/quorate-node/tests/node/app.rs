@@ -13,6 +13,7 @@ mod metrics;
 mod old_releases;
 mod recovery;
 mod retired;
+mod scheduler;
 mod spares;
 mod stalls;
 mod timers;

@@ -9,7 +9,6 @@ use anyhow::{Context, Result, ensure};
 use quorate_admin::Connector;
 use quorate_storage::{RealFs, meta_properties};
 use quorate_wire::Uuid;
-use rustix::rand::{GetRandomFlags, getrandom};
 
 use super::ProcessCluster;
 use crate::kafka::{Release, STORAGE};
@@ -233,7 +232,7 @@ impl ProcessCluster {
 
 fn random_uuid() -> Result<String> {
     let mut bytes = [0; 16];
-    getrandom(&mut bytes, GetRandomFlags::empty())?;
+    aws_lc_rs::rand::fill(&mut bytes)?;
     // Keeps the base64 text from starting with a dash, which would look like a flag.
     bytes[0] &= 0x7f;
     Ok(Uuid(bytes).to_string())

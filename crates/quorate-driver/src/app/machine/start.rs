@@ -79,7 +79,15 @@ impl<A: App> Machine<A> {
     /// The records with which the first leader begins the log.
     pub(super) fn first_records(&self) -> Vec<Bytes> {
         let level = self.reports.first_level();
-        let origin = self.state.own_origin.filter(|_| level.format > 2);
+        let origin = match self.state.resumed {
+            _ if level.format < 3 => None,
+            Some(_) => self.state.own_origin,
+            // A snapshot that fails has its own alarm, and must not keep the cluster from starting.
+            None => {
+                let origin = self.state.shared.read(|app| guarded(|| Origin::of(app)).ok()?);
+                origin.flatten().map(Origin::in_memory)
+            }
+        };
         let origin = origin.map(|origin| record::with_value(record::ORIGIN, &origin));
         [level.record()].into_iter().chain(origin).collect()
     }

@@ -41,7 +41,10 @@ impl<'a> SnapshotReader<'a> {
                 (kind @ (record::LEVEL | record::LEVEL_3), fields) => {
                     level = Level::decode(kind, fields)?
                 }
-                (record::HEADER, fields) => *header = Header::decode(fields)?,
+                (record::HEADER, fields) => {
+                    let next = Header::decode(fields)?;
+                    *header = Header { deadline: header.deadline.or(next.deadline), ..next };
+                }
                 (record::SESSION, fields) => sessions.restore(fields)?,
                 _ => return Ok((level, SnapshotReader { mode: level.snapshot_mode(), ..reader })),
             }

@@ -80,3 +80,19 @@ fn a_state_without_a_digest_is_replaced_only_if_its_bytes_were_equal() {
     assert!(used.check(&empty, false).is_ok() && used.check(&used, true).is_ok());
     assert!(used.check(&empty, true).unwrap_err().to_string().contains("may differ"));
 }
+
+#[test]
+fn a_deadline_and_an_origin_in_memory_have_the_fields_of_release_0_1_3() {
+    type OldOrigin = (u32, u64, u64, Option<u64>);
+    let origin = Origin::of(&Sizes(0)).unwrap().map(Origin::in_memory);
+    let header = Header { origin, digest: Some((1, 7)), ..Header::default() };
+    let records = header.with_deadline(1, Some(Duration::from_nanos(9))).records();
+    let fields = records.map(|record| {
+        assert_eq!(Header::decode(&record[3..]).unwrap().origin, origin);
+        let (_, old, digest): (Clock, Option<OldOrigin>, Option<(u32, u64)>) =
+            Codec::decode(&record[3..]).unwrap();
+        assert_eq!(old.map(|it| (it.0, it.1)), Some((0xdead_11fe, 1 << 63 | 1)));
+        digest
+    });
+    assert_eq!(Vec::from_iter(fields), [Some((0xdead_11ff, 9)), Some((1, 7))]);
+}
