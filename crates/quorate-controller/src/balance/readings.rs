@@ -31,6 +31,13 @@ pub type DiskReader = Box<dyn FnMut(Inquiry) + Send>;
 /// The disks, and whether the broker has accepted all choices.
 type Outcome = Result<(Disks, bool), String>;
 
+/// A broker's epoch and its number of working directories. A change of either outdates a reading.
+type Registration = (i64, usize);
+
+fn registration(broker: &Broker) -> Registration {
+    (broker.epoch(), broker.record().log_dirs.len())
+}
+
 /// A request to choose directories on one broker, and then to describe them.
 pub struct Inquiry {
     /// The broker's registration.
@@ -66,9 +73,9 @@ pub(super) enum Reading<'a> {
 
 #[derive(Default)]
 pub(super) struct Source {
-    /// The time and the broker epoch at which the latest disks were requested.
+    /// The time and the registration at which the latest disks were requested.
     pub(super) read_at: Instant,
-    epoch: i64,
+    registration: Registration,
     /// The choices that the broker has accepted with that request.
     pub(super) accepted: Vec<(Name, String)>,
     /// Until then, the broker chooses the directories.
@@ -82,7 +89,7 @@ pub(super) struct Source {
 
 struct Pending {
     at: Instant,
-    epoch: i64,
+    registration: Registration,
     choices: Vec<(Name, String)>,
     result: Receiver<Outcome>,
 }
@@ -95,7 +102,7 @@ pub(super) struct Readings {
 
 impl Readings {
     pub(super) fn of(&self, turn: &Turn<'_, '_>, id: i32) -> Reading<'_> {
-        let epoch = turn.latest().broker(id).map(Broker::epoch);
+        let registration = turn.latest().broker(id).map(registration);
         match (self.sources.get(&id), self.sizes.0.get(&id)) {
             _ if turn.requests.disk_reader.is_none() => Reading::Unreadable,
             (Some(it), _) if it.failures >= ATTEMPTS && it.was_readable => Reading::Silent,
@@ -103,7 +110,7 @@ impl Readings {
             (Some(it), Some(disks))
                 if it.failures == 0
                     && disks.has_history
-                    && Some(it.epoch) == epoch
+                    && Some(it.registration) == registration
                     && turn.now() < it.read_at + MAX_AGE =>
             {
                 Reading::Current(disks)
@@ -130,7 +137,7 @@ impl Readings {
         let Some(reader) = &mut turn.requests.disk_reader else { return };
         self.sources.retain(|id, _| latest.broker(*id).is_some());
         for broker in latest.brokers() {
-            let (id, epoch) = (broker.id(), broker.epoch());
+            let (id, registration) = (broker.id(), registration(broker));
             let source = self.sources.entry(id).or_default();
             self.sizes.0.extend(source.collect(now, id).map(|disks| (id, Arc::new(disks))));
             if broker.is_fenced() {
@@ -155,7 +162,7 @@ impl Readings {
                         .map(|it| (it.clone(), now.since(source.read_at))),
                     result: sender,
                 });
-                source.pending = Some(Pending { at: now, epoch, choices, result });
+                source.pending = Some(Pending { at: now, registration, choices, result });
             }
         }
     }
@@ -184,14 +191,14 @@ impl Source {
             Err(TryRecvError::Empty) => return None,
             received => received.unwrap_or_else(|_| Err("cannot start a thread".to_owned())),
         };
-        let Pending { at, epoch, choices, .. } = self.pending.take()?;
+        let Pending { at, registration, choices, .. } = self.pending.take()?;
         let after =
             |pauses: usize| now + PAUSE * u32::try_from(pauses.clamp(1, MAX_PAUSES)).unwrap_or(1);
         match outcome {
             Ok((disks, is_accepted)) => {
                 let replicas: usize = disks.directories.iter().map(|it| it.replicas).sum();
                 self.due = after(if disks.has_history { replicas / REPLICAS_PER_PAUSE } else { 1 });
-                (self.read_at, self.epoch, self.accepted) = (at, epoch, choices);
+                (self.read_at, self.registration, self.accepted) = (at, registration, choices);
                 (self.was_readable, self.failures, self.error) = (true, 0, String::new());
                 if !is_accepted {
                     warn!(

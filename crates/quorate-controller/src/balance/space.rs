@@ -179,8 +179,9 @@ impl Claims {
             ) {
                 _ if claim.is_none() => Ok(is_ready),
                 (Reading::Current(_), None) => Ok(is_ready),
-                (Reading::Current(_), Some(choice))
-                    if readings.sources[&id].refuses_until <= turn.now() =>
+                (Reading::Current(disks), Some(choice))
+                    if readings.sources[&id].refuses_until <= turn.now()
+                        && disks.open().any(|at| disks.directories[at].path == choice.1) =>
                 {
                     Ok(is_ready && readings.sources[&id].accepted.contains(&choice))
                 }
