@@ -78,13 +78,18 @@ fn requests_to_a_distant_leader_overlap_up_to_a_limit() {
     let (first, index) = (read(&mut driver, 0).unwrap(), Ok((Epoch(2), Offset(5))));
     assert_eq!(respond(&mut driver, 40, first, index), 1);
 
-    let mut sent = vec![read(&mut driver, 40).unwrap()];
+    let first = read(&mut driver, 40).unwrap();
     assert_eq!((read(&mut driver, 41), driver.deadline(at(41))), (None, at(60)));
-    sent.extend((3..40).filter_map(|n| read(&mut driver, 20 * n)));
-    assert_eq!(sent.len(), 32);
+    let second = read(&mut driver, 60).unwrap();
+    assert_eq!(respond(&mut driver, 80, first, index), 1);
+    assert_eq!(respond(&mut driver, 100, second, index), 2);
+
+    // Two at a time were fast, so it tries three.
+    let sent = Vec::from_iter((5..40).filter_map(|n| read(&mut driver, 20 * n)));
+    assert_eq!(sent.len(), 3);
     // The third response also covers a request that has failed, and one without a response.
     assert_eq!(respond(&mut driver, 800, sent[0], Err(ErrorCode::REQUEST_TIMED_OUT)), 0);
-    assert_eq!(respond(&mut driver, 800, sent[2], index), 4);
+    assert_eq!(respond(&mut driver, 800, sent[2], index), 3);
     assert_eq!(respond(&mut driver, 800, sent[1], index), 0);
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use quorate_core::command::{Command, Reply};
 use quorate_core::io::{CorrelationId, Input};
 use quorate_core::message::{ErrorCode, Unreachable};
-use quorate_core::read::{MAX_IN_FLIGHT, ReadState, ReadTicket, Requester};
+use quorate_core::read::{ReadState, ReadTicket, Requester};
 use quorate_core::{Epoch, Instant, Offset};
 use quorate_rpc::extension::{ExtensionRequest, ExtensionResponse};
 
@@ -69,8 +69,8 @@ struct Confirmation {
     by: Proof,
     epoch: Epoch,
     sent: Instant,
-    /// Whether an earlier confirmation was in flight at that time.
-    overlaps: bool,
+    /// The number of earlier confirmations that were in flight at that time.
+    ahead: usize,
     reads: Vec<Read>,
 }
 
@@ -120,8 +120,8 @@ impl Reads {
     /// Whether a confirmation can start now. If only the pacer delays it, this sets a timer.
     fn may_start(&mut self, now: Instant) -> bool {
         let Some(latest) = self.confirming.back() else { return true };
-        let has_capacity = self.is_fast && self.confirming.len() < MAX_IN_FLIGHT;
-        let Some(gap) = self.pacer.gap().filter(|_| has_capacity) else { return false };
+        let gap = self.pacer.gap(self.confirming.len());
+        let Some(gap) = gap.filter(|_| self.is_fast) else { return false };
         self.starts_at = Some(latest.sent + gap).filter(|at| now < *at);
         self.starts_at.is_none()
     }
@@ -136,8 +136,8 @@ impl Reads {
 
     /// Removes a confirmation that has succeeded, and the earlier ones, which it covers.
     fn take_confirmed(&mut self, now: Instant, place: usize) -> Vec<Read> {
-        let Confirmation { sent, overlaps, .. } = self.confirming[place];
-        self.pacer.on_confirmed(now.since(sent), overlaps);
+        let Confirmation { sent, ahead, .. } = self.confirming[place];
+        self.pacer.on_confirmed(now.since(sent), ahead);
         self.take_oldest(place + 1)
     }
 
@@ -235,12 +235,12 @@ impl<R: Replies> Driver<R> {
         if self.reads.queued.is_empty() || !self.reads.may_start(now) {
             return;
         }
-        let overlaps = !self.reads.confirming.is_empty();
+        let ahead = self.reads.confirming.len();
         let epoch = self.replica.epoch_and_leader().0;
-        let by = if leads { self.start_round(now, overlaps) } else { self.start_request(now) };
+        let by = if leads { self.start_round(now, ahead > 0) } else { self.start_request(now) };
         let Some(by) = by else { return };
         let reads = take(&mut self.reads.queued);
-        self.reads.confirming.push_back(Confirmation { by, epoch, sent: now, overlaps, reads });
+        self.reads.confirming.push_back(Confirmation { by, epoch, sent: now, ahead, reads });
         self.reads.times_out_at = (!leads).then(|| now + self.calls.request_timeout);
         // A sole voter needs no response.
         self.settle_rounds(now);

@@ -98,7 +98,11 @@ fn deposed_leader(random: &mut Random) -> Plan {
         plan.network.latency = (3 * MS, 3300);
     }
     for at in [2 * SECOND, 4 * SECOND] {
-        load(&mut plan, random, (at - 60 * MS, at + 650 * MS));
+        // Few confirmations can be in flight. After a pause of the load, one from before the
+        // election overlaps with one from after it.
+        let pause = random.pick(&[0, 460 * MS]);
+        load(&mut plan, random, (at - 100 * MS, at + 10 * MS));
+        load(&mut plan, random, (at + 10 * MS + pause, at + 650 * MS));
         let (who, lasts) = (Target::Leader, random.within(600 * MS, 1200 * MS));
         let deaf = Action::Isolate { who, sends: true, hears: false, observers: false, lasts };
         match random.below(5) {

@@ -9,33 +9,42 @@ use std::time::Duration;
 /// Below this latency, overlapping would cost more CPU time than it saves.
 const MIN_LATENCY: Duration = Duration::from_millis(1);
 const MIN_GAP: Duration = Duration::from_micros(500);
-const MAX_RATE: u32 = 16;
+const MAX_RATE: usize = 16;
+/// The confirmations that run alone after even two at a time were too slow.
+const PAUSE: u8 = 8;
 
 #[derive(Default)]
 pub(super) struct Pacer {
     /// The time that a confirmation takes without queueing.
     latency: Option<Duration>,
     /// The number of confirmations that may start within that time.
-    rate: u32,
+    rate: usize,
+    pause: u8,
 }
 
 impl Pacer {
-    /// The time from one confirmation to the next, or `None` if they must not overlap.
-    pub(super) fn gap(&self) -> Option<Duration> {
-        let latency = self.latency.filter(|it| *it >= MIN_LATENCY && self.rate > 1)?;
-        Some((latency / self.rate).max(MIN_GAP))
+    /// The time from the latest confirmation to the next, or `None` if that must wait for a response.
+    pub(super) fn gap(&self, in_flight: usize) -> Option<Duration> {
+        let has_capacity = in_flight < self.rate + self.rate / 4;
+        let latency = self.latency.filter(|it| *it >= MIN_LATENCY && has_capacity)?;
+        Some((latency / u32::try_from(self.rate).ok()?).max(MIN_GAP))
     }
 
-    pub(super) fn on_confirmed(&mut self, took: Duration, has_overlapped: bool) {
+    /// Learns from a confirmation that started with `ahead` others in flight.
+    pub(super) fn on_confirmed(&mut self, took: Duration, ahead: usize) {
         let latency = self.latency.map_or(took, |it| it.min(took));
         let excess = took - latency;
         // Only a confirmation that ran alone can show that the distance has grown.
-        self.latency = Some(if has_overlapped { latency } else { latency + excess / 4 });
-        self.rate = match (excess <= latency / 4, has_overlapped) {
-            (true, true) => MAX_RATE.min(self.rate + 1),
-            (true, false) => self.rate.max(2),
-            (false, _) => self.rate.saturating_sub(2),
-        };
+        self.latency = Some(if ahead > 0 { latency } else { latency + excess / 4 });
+        self.pause = self.pause.saturating_sub(1);
+        if excess > latency / 4 {
+            self.rate = self.rate.saturating_sub(1);
+            if self.rate < 2 && ahead == 1 {
+                self.pause = PAUSE;
+            }
+        } else if self.pause == 0 {
+            self.rate = self.rate.max(ahead + 2).min(MAX_RATE);
+        }
     }
 }
 
@@ -48,18 +57,19 @@ mod tests {
     /// Returns the mean latency of constant reads in microseconds, after a warm-up. The peer is a
     /// round trip away, and spends `service` on one request after another.
     fn mean_latency(pacer: &mut Pacer, round_trip: u64, service: u64) -> u64 {
-        let mut flying = VecDeque::<(u64, u64, bool)>::new();
+        let mut flying = VecDeque::<(u64, u64, usize)>::new();
         let (mut queued, mut latencies, mut free_at) = (Vec::new(), Vec::new(), 0);
         for now in (0..6_000_000).step_by(100) {
-            while let Some((sent, _, overlaps)) = flying.pop_front_if(|it| it.1 <= now) {
-                pacer.on_confirmed(Duration::from_micros(now - sent), overlaps);
+            while let Some((sent, _, ahead)) = flying.pop_front_if(|it| it.1 <= now) {
+                pacer.on_confirmed(Duration::from_micros(now - sent), ahead);
             }
             queued.extend((now > 2_000_000).then_some(now));
-            let is_due =
-                |sent| pacer.gap().is_some_and(|it| it <= Duration::from_micros(now - sent));
+            let is_due = |sent| {
+                pacer.gap(flying.len()).is_some_and(|it| it <= Duration::from_micros(now - sent))
+            };
             if flying.back().is_none_or(|it| is_due(it.0)) {
                 free_at = now.max(free_at) + service;
-                flying.push_back((now, free_at + round_trip, !flying.is_empty()));
+                flying.push_back((now, free_at + round_trip, flying.len()));
                 latencies.extend(queued.drain(..).map(|began| free_at + round_trip - began));
             }
         }
@@ -74,13 +84,13 @@ mod tests {
             (200, 0, 300),
             (40_000, 0, 42_000),
             (40_000, 5000, 62_000),
-            (100, 5000, 9500),
-            (100, 20_000, 38_000),
+            (100, 5000, 8500),
+            (100, 20_000, 33_500),
             (80_000, 0, 84_000),
         ] {
             let mean = mean_latency(pacer, round_trip, service);
             assert!(mean <= limit, "{mean} µs at {round_trip} + {service} µs");
-            assert!(round_trip + service >= 1000 || pacer.gap().is_none());
+            assert!(round_trip + service >= 1000 || pacer.gap(1).is_none());
         }
     }
 }
