@@ -82,7 +82,8 @@ pub trait App: Send + Sync + 'static {
     fn apply(&mut self, at: &Context, command: Self::Command) -> Result<Self::Reply>;
 
     /// Returns a view of the current state. Another thread iterates over it, so later commands must
-    /// not change it. Writes wait while this method runs.
+    /// not change it. Writes wait while this method runs. The first leader of a cluster also calls it,
+    /// and [`digest`](App::digest), before the first command.
     ///
     /// # Errors
     /// An error here or in the view does not stop the node. It keeps its log, raises the alarm
@@ -100,7 +101,8 @@ pub trait App: Send + Sync + 'static {
     /// the last commit, without [`load`](App::load) or replay.
     ///
     /// The default, `None`, stands for a state in memory that is empty at each start. A state on disk
-    /// must never return it, or the node applies the whole log to that state again.
+    /// must never return it, or the node applies the whole log to that state again, and never calls
+    /// [`commit`](App::commit).
     ///
     /// # Errors
     /// The entries cannot be read. The node does not start.

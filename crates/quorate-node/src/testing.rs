@@ -22,11 +22,13 @@ type Settings<A> = Box<dyn Fn(Builder<A>) -> Builder<A> + Send + Sync>;
 /// deadlines. Returns the replies. It needs no runtime and no network, and waits for no timer.
 ///
 /// It applies the commands a millisecond apart, and then jumps to each deadline: up to one for each
-/// command and 100 more, within 100 years. After each step it compares the state with:
+/// command and 100 more, within 100 years. If a timer still repeats then, it skips three more days in
+/// doubling steps. After any deadlines it applies the commands again, and discards those replies.
+/// After each step it compares the state with:
 ///
 /// - a new copy that loads its snapshot, and then applies the next step;
 /// - a copy that loads the snapshot over an older state;
-/// - for a state on disk, a copy that is closed and opened again.
+/// - for a state on disk, that copy and one without loads, each closed and opened again.
 ///
 /// They must agree in their next deadline, their replies and their [digest](App::digest). Without
 /// a digest, their snapshot items must have the same bytes, in any order.

@@ -18,6 +18,8 @@ const WRITER: u64 = 1;
 const START_MS: i64 = 1_798_761_600_000;
 /// The number of deadlines beyond one for each command, because a timer can repeat for ever.
 const EXTRA_DEADLINES: usize = 100;
+/// The number of doubling steps after those. They add up to three days.
+const LONG_JUMPS: u32 = 18;
 /// A later deadline only keeps the clock running.
 const HORIZON: Duration = Duration::from_secs(100 * 366 * 86_400);
 
@@ -31,16 +33,24 @@ pub fn check<A: App>(
     commands: impl IntoIterator<Item = A::Command>,
 ) -> Result<Vec<A::Reply>> {
     let mut copies = Copies::start(open).map_err(|error| format!("at the start: {error}"))?;
-    let mut replies = Vec::new();
-    for (number, command) in (1..).zip(commands) {
-        let reply = copies.write(&command);
-        replies.push(reply.map_err(|error| format!("at command {number}: {error}"))?);
-    }
-    for _ in 0..replies.len() + EXTRA_DEADLINES {
-        let Some(deadline) = copies.original.deadline.filter(|it| *it < HORIZON) else { break };
+    let (initial, commands) = (View::of(&copies.original)?, Vec::from_iter(commands));
+    let replies = copies.write_all(&commands, "")?;
+    let commands_end = copies.time;
+    for _ in 0..commands.len() + EXTRA_DEADLINES {
+        let Some(deadline) = copies.deadline() else { break };
         copies.pass(deadline).map_err(|error| format!("at the deadline {deadline:?}: {error}"))?;
     }
-    Ok(replies)
+    // A timer that repeats hides the later ones. A deadline may be handled late, so skip ahead.
+    for gap in (0..LONG_JUMPS).map(|step| Duration::from_secs(1 << step)) {
+        let Some(deadline) = copies.deadline() else { break };
+        copies.time = deadline.max(copies.time + gap);
+        let stepped = copies.apply(&[]).and_then(|_| copies.restore());
+        stepped.map_err(|error| format!("at the time {:?}: {error}", copies.time))?;
+    }
+    if copies.time > commands_end {
+        copies.write_all(&commands, ", repeated after the deadlines")?;
+    }
+    copies.finish(&initial).map(|()| replies)
 }
 
 struct Copies<A, F> {
@@ -49,8 +59,9 @@ struct Copies<A, F> {
     original: State<A>,
     /// A state on disk that is closed and opened after each step.
     reopened: Option<State<A>>,
-    /// Loads each snapshot over the previous one, like a node that has fallen behind.
-    reloaded: State<A>,
+    /// Loads each snapshot over the previous one, like a node that has fallen behind. On disk,
+    /// it is then reopened.
+    reloaded: Option<State<A>>,
     /// A new state that has loaded the latest snapshot. It applies the next step too.
     loaded: Option<State<A>>,
     time: Duration,
@@ -67,12 +78,38 @@ impl<A: App, F: FnMut(usize) -> Result<A>> Copies<A, F> {
     fn start(mut open: F) -> Result<Self> {
         let original = open_state(&mut open, ORIGINAL)?;
         let reopened = original.resumed.map(|_| open_state(&mut open, REOPENED)).transpose()?;
-        let reloaded = open_state(&mut open, RELOADED)?;
+        let reloaded = Some(open_state(&mut open, RELOADED)?);
         let (level, time) = (Level::new(3, Some(original.version)), Duration::ZERO);
         let mut copies =
             Copies { open, last_store: RELOADED, original, reopened, reloaded, loaded: None, time };
         copies.apply(&[level.record()])?;
         copies.restore().map(|()| copies)
+    }
+
+    fn deadline(&self) -> Option<Duration> {
+        self.original.deadline.filter(|it| *it < HORIZON)
+    }
+
+    /// A state that claims to be in memory must be as new after a restart.
+    fn finish(mut self, initial: &View) -> Result<()> {
+        if self.original.resumed.is_some() {
+            return Ok(());
+        }
+        drop(self.original);
+        let compared = initial.compare(&open_state(&mut self.open, ORIGINAL)?, "a restarted copy");
+        Ok(compared.map_err(|error| format!(
+            "`open` returned `None`, but the state is not new at each start; a state on disk must \
+             return `Some`, even without entries: {error}"
+        ))?)
+    }
+
+    fn write_all(&mut self, commands: &[A::Command], when: &str) -> Result<Vec<A::Reply>> {
+        let write = |(number, command)| {
+            Ok(self
+                .write(command)
+                .map_err(|error| format!("at command {number}{when}: {error}"))?)
+        };
+        (1..).zip(commands).map(write).collect()
     }
 
     /// Each command opens a session, which stores its reply and evicts the previous one. So `commit`
@@ -125,19 +162,40 @@ impl<A: App, F: FnMut(usize) -> Result<A>> Copies<A, F> {
         }
         if let Some(copy) = self.reopened.take() {
             expected.compare(&copy, "a copy that was reopened before this step")?;
-            drop(copy);
-            let copy = open_state(&mut self.open, REOPENED)?;
-            self.reopened = Some(expected.compare_reopened(copy, &self.original)?);
+            self.reopened = Some(self.reopen(copy, REOPENED, &expected, "a reopened copy")?);
         }
         self.last_store += 1;
         let mut loaded = open_state(&mut self.open, self.last_store)?;
-        let names = ["a loaded copy", "a copy that was loaded over an older state"];
-        for (copy, name) in [&mut loaded, &mut self.reloaded].into_iter().zip(names) {
-            copy.load(position, &mut records.iter().cloned())?;
-            expected.compare(copy, name)?;
+        loaded.load(position, &mut records.iter().cloned())?;
+        expected.compare(self.loaded.insert(loaded), "a loaded copy")?;
+        if let Some(mut copy) = self.reloaded.take() {
+            copy.load(position, &mut records.into_iter())?;
+            expected.compare(&copy, "a copy that was loaded over an older state")?;
+            if copy.resumed.is_some() {
+                copy =
+                    self.reopen(copy, RELOADED, &expected, "a copy that was loaded and reopened")?;
+            }
+            self.reloaded = Some(copy);
         }
-        self.loaded = Some(loaded);
         Ok(())
+    }
+
+    fn reopen(
+        &mut self,
+        copy: State<A>,
+        store: usize,
+        expected: &View,
+        name: &str,
+    ) -> Result<State<A>> {
+        drop(copy);
+        let copy = open_state(&mut self.open, store)?;
+        let has_sessions = copy.sessions.records().eq(expected.sessions.iter());
+        if copy.position != self.original.position || !has_sessions {
+            return Err("`open` does not return the progress that `commit` was given; store each \
+                        entry that is `Some` in the given directory, and delete the others"
+                .into());
+        }
+        expected.compare(&copy, name).map(|()| copy)
     }
 }
 
@@ -192,15 +250,5 @@ impl View {
             return Ok(());
         };
         Err(format!("{name} {difference}").into())
-    }
-
-    fn compare_reopened<A: App>(&self, copy: State<A>, original: &State<A>) -> Result<State<A>> {
-        if copy.position != original.position || !copy.sessions.records().eq(self.sessions.clone())
-        {
-            return Err("`open` does not return the progress that `commit` was given; store each \
-                        entry that is `Some` in the given directory, and delete the others"
-                .into());
-        }
-        self.compare(&copy, "a reopened copy").map(|()| copy)
     }
 }

@@ -20,6 +20,10 @@ enum Variant {
     LoadForgetsTimers,
     OpenForgetsTimers,
     LoadMerges,
+    LoadIsNotStored,
+    OpenReturnsNone,
+    SnapshotOmitsRuns,
+    PanicsBehindATick,
     SnapshotOmitsCount,
     CommitDropsProgress,
     CommitDeletesNothing,
@@ -35,6 +39,8 @@ struct Jobs {
     has_digest: bool,
     file: Option<PathBuf>,
     count: u64,
+    runs: u64,
+    has_loaded: bool,
     jobs: BTreeMap<u64, Duration>,
     index: BTreeSet<(Duration, u64)>,
     progress: BTreeMap<u64, Vec<u8>>,
@@ -58,7 +64,10 @@ impl App for Jobs {
         self.count += 1;
         self.jobs.insert(at.offset.0.cast_unsigned(), at.time + Duration::from_millis(ms));
         self.reindex();
-        Ok(self.count)
+        if self.variant == OpenReturnsNone {
+            self.commit(&[])?;
+        }
+        Ok(self.count + self.runs)
     }
 
     fn snapshot(&self) -> Result<Snapshot> {
@@ -67,7 +76,7 @@ impl App for Jobs {
     }
 
     fn load(&mut self, from: &mut SnapshotReader<'_>) -> Result<()> {
-        self.count = from.read()?;
+        (self.count, self.has_loaded) = (from.read()?, true);
         self.jobs.retain(|_, _| self.variant == LoadMerges);
         self.jobs.append(&mut from.records().collect::<Result<_>>()?);
         if self.variant != LoadForgetsTimers {
@@ -84,7 +93,7 @@ impl App for Jobs {
         if self.variant != OpenForgetsTimers {
             self.reindex();
         }
-        Ok(Some(self.progress.clone().into_iter().collect()))
+        Ok((self.variant != OpenReturnsNone).then(|| self.progress.clone().into_iter().collect()))
     }
 
     fn commit(&mut self, progress: &[(u64, Option<Vec<u8>>)]) -> Result<()> {
@@ -96,7 +105,8 @@ impl App for Jobs {
             };
         }
         let mut bytes = Vec::new();
-        (self.count, self.jobs.clone(), self.progress.clone()).encode(&mut bytes)?;
+        let count = if self.variant == LoadIsNotStored && self.has_loaded { 0 } else { self.count };
+        (count, self.jobs.clone(), self.progress.clone()).encode(&mut bytes)?;
         Ok(std::fs::write(self.file.as_ref().unwrap(), bytes)?)
     }
 
@@ -115,7 +125,10 @@ impl App for Jobs {
     /// Runs one job in each call.
     fn on_deadline(&mut self, at: &Context) -> Result<()> {
         let (_, id) = *self.index.first().unwrap();
+        self.runs += u64::from(self.variant == SnapshotOmitsRuns);
         match self.variant {
+            PanicsBehindATick if at.time.as_secs() > 86_400 => panic!("a daily bug"),
+            PanicsBehindATick => self.jobs.insert(id, at.time + Duration::from_secs(1)),
             DeadlineStays => None,
             DeadlinePanics => panic!("a bug"),
             Repeats => self.jobs.insert(id, at.time + Duration::from_secs(86_400)),
@@ -143,6 +156,10 @@ fn the_check_passes_sound_applications_and_names_each_bug() {
         (OpenForgetsTimers, true, "at command 1: a reopened copy has the deadline None instead"),
         (LoadMerges, false, "at the deadline 60s: a copy that was loaded over an older state"),
         (SnapshotOmitsCount, false, "loaded before this step gives another reply"),
+        (SnapshotOmitsRuns, false, "at command 1, repeated after the deadlines: "),
+        (LoadIsNotStored, true, "loaded and reopened has other snapshot items"),
+        (OpenReturnsNone, true, "a state on disk must return `Some`"),
+        (PanicsBehindATick, false, "a daily bug"),
         (CommitDropsProgress, true, "at the start: `open` does not return the progress"),
         (CommitDeletesNothing, true, "at command 2: `open` does not return the progress"),
         (DeadlineStays, false, "at the deadline 60s: `App::on_deadline` has left a deadline due"),
