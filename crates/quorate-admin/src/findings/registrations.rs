@@ -36,7 +36,10 @@ impl Admin {
         let mut voters = leader.partition.current_voters.iter();
         let kraft_version = voters.any(|voter| voter.replica_directory_id != Uuid::ZERO).into();
         let current = [(METADATA_VERSION, metadata_version), (KRAFT_VERSION, kraft_version)];
-        let features = current.into_iter().filter_map(|(name, level)| {
+        // The log of an application has no registrations that could block an upgrade.
+        let registration = quorate_wire::message::ApiKey::BrokerRegistration.code();
+        let is_controller = levels.api_keys.iter().any(|it| it.api_key == registration);
+        let features = current.into_iter().filter(|_| is_controller).filter_map(|(name, level)| {
             let highest = levels.supported_features.iter().find(|it| it.name == name)?.max_version;
             (level < highest).then_some((name, level, highest))
         });
