@@ -132,21 +132,25 @@ fn deposed_leader(random: &mut Random) -> Plan {
     plan
 }
 
-/// A successor commits and disappears, before the old leader has heard of it.
+/// A successor commits and is cut off, before the old leader has heard of it.
 fn returning_voter(random: &mut Random) -> Plan {
     let (mut plan, at) = (Plan::calm(3, 0, true, 9 * SECOND), 7 * SECOND);
     plan.at(at, Action::Refuse { who: Target::Leader, lasts: 300 * MS });
     (20..28).for_each(|n| plan.at(at + n * 10 * MS, write(random)));
-    plan.at(at + 290 * MS, isolate(Target::Leader, SECOND));
     let (from, to) = (at + 300 * MS, at + 1200 * MS);
+    let who = Target::Other(random.index(2));
     if random.percent(60) {
-        let who = Target::Other(random.index(2));
+        plan.at(at + 290 * MS, isolate(Target::Leader, SECOND));
         plan.at(at + 291 * MS, Action::Rot { who, live: false, down: 5 * MS });
         read_every(&mut plan, random, (from, to), 10 * MS);
     } else {
-        // Only one node reads, because a round would tell the old leader of its successor.
-        let read = Action::read(random.number());
-        (0..50).map(|n| n * 10 * MS).for_each(|n| plan.at(at - 600 * MS + n, read));
+        // Only one node reads, because a round would tell the old leader of its successor. Its
+        // state is current, so it asks only for the index.
+        let read = Action::read(random.below(3));
+        plan.at(
+            at + 290 * MS,
+            Action::Cut { from: Target::Leader, to: who, both: true, lasts: SECOND },
+        );
         (from..to).step_by(10_000).for_each(|at| plan.at(at, read));
     }
     plan
