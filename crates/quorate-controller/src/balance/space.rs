@@ -178,6 +178,8 @@ impl Claims {
                 claim.and_then(|it| Some((it.name.clone(), it.path.clone()?))),
             ) {
                 _ if claim.is_none() => Ok(is_ready),
+                // A client has reverted the move.
+                _ if claim.is_some_and(|it| it.has_started) => Err(Wait::Turn),
                 (Reading::Current(_), None) => Ok(is_ready),
                 (Reading::Current(disks), Some(choice))
                     if readings.sources[&id].refuses_until <= turn.now()
