@@ -34,7 +34,7 @@ pub const RECOVERY_EPOCH_MARGIN: i32 = 1_000_000;
 pub(crate) const REJECTION: ErrorCode = ErrorCode::INVALID_VOTER_KEY;
 
 fn page() -> &'static str {
-    term("docs/operating/recover.md#retired-voters", "\"Backup and recovery\" in the guide")
+    term("docs/operating/recover.md#retired-voters", "\"Backup and recovery\" in the manual")
 }
 
 /// The evidence of a recovery that a replica has seen.
