@@ -10,8 +10,12 @@ use super::updater::{Election, Target, Updater};
 use crate::brokers::Removals;
 use crate::turn::Turn;
 
-/// The pause after a step that moved leaders to their preferred replicas, to spare the brokers.
-const REBALANCE_PAUSE: Duration = Duration::from_millis(10);
+/// A broker syncs one file for each partition that it starts to lead, one after the other, and the
+/// old leaders have already stopped. So a rebalance moves few leaderships per pause.
+const REBALANCE_LEADERSHIPS: usize = 50;
+const REBALANCE_PAUSE: Duration = Duration::from_millis(500);
+/// A larger rebalance moves more at a time, so that it has at most this many pauses.
+const MAX_REBALANCE_PAUSES: usize = 240;
 
 /// The schedule and progress of all passes.
 pub(crate) struct Sweeps {
@@ -22,6 +26,8 @@ pub(crate) struct Sweeps {
     reassigning: Sweep,
     /// Runs periodically with `auto.leader.rebalance.enable`.
     preferred: Sweep,
+    /// The leaderships that the current rebalance moves per pause.
+    quota: usize,
 }
 
 #[derive(Default)]
@@ -50,6 +56,7 @@ impl Sweeps {
             leaderless: resumed(PartitionSet::Leaderless),
             reassigning: resumed(PartitionSet::Reassigning),
             preferred: at(config.auto_leader_rebalance_enable.then_some(rebalance)),
+            quota: REBALANCE_LEADERSHIPS,
         }
     }
 
@@ -104,17 +111,30 @@ impl Sweeps {
             let rest = latest.partitions_in(PartitionSet::Reassigning, self.reassigning.cursor);
             self.reassigning.advance(updater.update(rest), now, None);
         } else if self.preferred.is_due(now) {
-            let cursor = updater.visit(latest.partitions(self.preferred.cursor), |partition| {
-                (partition.replicas().first() != Some(&partition.leader()))
-                    .then_some(Target { election: Election::Preferred, ..Target::default() })
-            });
-            let records = updater.into_records();
-            let next_step = if records.is_empty() { now } else { now + REBALANCE_PAUSE };
-            let next_pass = now + turn.config().leader_imbalance_check_interval;
-            self.preferred.advance(cursor, next_step, Some(next_pass));
-            return records;
+            self.rebalance(turn, &mut updater);
         }
         updater.into_records()
+    }
+
+    fn rebalance(&mut self, turn: &Turn<'_, '_>, updater: &mut Updater<'_, '_, '_>) {
+        let (now, latest, config) = (turn.now(), turn.latest(), turn.config());
+        let least = self.preferred.cursor.map_or(REBALANCE_LEADERSHIPS, |_| self.quota);
+        self.quota =
+            latest.summary().imbalanced_partition_count().div_ceil(MAX_REBALANCE_PAUSES).max(least);
+        let (mut rest, mut last, mut moved) = (latest.partitions(self.preferred.cursor), None, 0);
+        for partition in rest.by_ref().take(config.step_partitions.max(1)) {
+            last = Some(partition.id());
+            if partition.replicas().first() != Some(&partition.leader()) {
+                let target = Target { election: Election::Preferred, ..Target::default() };
+                moved += usize::from(updater.change(partition, target).is_some());
+            }
+            if moved == self.quota {
+                break;
+            }
+        }
+        let next_step = now + REBALANCE_PAUSE.mul_f64(moved as f64 / self.quota as f64);
+        let next_pass = now + config.leader_imbalance_check_interval;
+        self.preferred.advance(rest.next().and(last), next_step, Some(next_pass));
     }
 
     fn elect_leaderless(&mut self, turn: &Turn<'_, '_>, updater: &mut Updater<'_, '_, '_>) {

@@ -113,9 +113,16 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
     /// visited if more remain.
     pub(crate) fn update<'p>(
         &mut self,
-        partitions: impl Iterator<Item = Partition<'p>>,
+        mut partitions: impl Iterator<Item = Partition<'p>>,
     ) -> Option<PartitionId> {
-        self.visit(partitions, |_| Some(Target::default()))
+        let limit = self.turn.config().step_partitions.max(1);
+        let step: Vec<_> = partitions.by_ref().take(limit).collect();
+        // The cache misses of a short loop overlap. Between changes, each would be waited for.
+        step.iter().for_each(|partition| _ = black_box(partition.directories().last()));
+        for &partition in &step {
+            self.change(partition, Target::default());
+        }
+        partitions.next().and(step.last().map(Partition::id))
     }
 
     /// Updates all the partitions, or none if there are more than `limit`. Returns whether it did.
@@ -148,24 +155,6 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         let seen = rest.by_ref().take(limit.saturating_mul(4)).inspect(|it| last = Some(it.id()));
         self.update(seen.filter(|it| it.leader() == broker).take(limit));
         rest.next().and(last)
-    }
-
-    /// Like [`update`](Self::update), with a target for each partition. `None` skips it.
-    pub(super) fn visit<'p>(
-        &mut self,
-        mut partitions: impl Iterator<Item = Partition<'p>>,
-        target: impl Fn(Partition<'p>) -> Option<Target<'p>>,
-    ) -> Option<PartitionId> {
-        let limit = self.turn.config().step_partitions.max(1);
-        let step: Vec<_> = partitions.by_ref().take(limit).collect();
-        // The cache misses of a short loop overlap. Between changes, each would be waited for.
-        step.iter().for_each(|partition| _ = black_box(partition.directories().last()));
-        for &partition in &step {
-            if let Some(target) = target(partition) {
-                self.change(partition, target);
-            }
-        }
-        partitions.next().and(step.last().map(Partition::id))
     }
 
     /// Adds and returns the record that moves a partition to the target, if anything changes.

@@ -209,3 +209,19 @@ fn a_requested_unclean_election_overrides_the_topic_config() {
     cluster.fence(3);
     assert_eq!(elect(&mut cluster, &request(1)), [(0, ELIGIBLE_LEADERS_NOT_AVAILABLE); 2]);
 }
+
+#[test]
+fn only_an_automatic_rebalance_is_paced() {
+    for (count, first_step) in [(50, 50), (51, 50), (300, 50), (12_001, 51)] {
+        let mut c = Cluster::with(33, true, |it| {
+            it.leader_imbalance_check_interval = Duration::from_secs(1)
+        });
+        c.create(1, vec![partition(&[1, 2], &[2, 1]); count]);
+        c.advance(Duration::from_millis(1400));
+        assert_eq!(c.latest().leader_count(1), first_step);
+        c.advance(Duration::from_millis(500));
+        assert_eq!(c.latest().leader_count(1), count.min(2 * first_step));
+        c.call(&ElectLeadersRequest { topic_partitions: None, ..Default::default() });
+        assert_eq!(c.latest().leader_count(1), count);
+    }
+}
