@@ -7,6 +7,7 @@ mod advisories;
 mod bench;
 mod ci;
 mod compat;
+mod demo;
 mod dist;
 mod duration;
 mod fix;
@@ -24,8 +25,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use quorate_system_tests::{
-    Group, binary, case, confine, demo, go, kill_loop, kv, licenses, linearizability, load,
-    markdown, planted, scratch, secure, step,
+    Group, binary, case, confine, go, kill_loop, kv, licenses, linearizability, load, markdown,
+    planted, round_trip, scratch, secure, step,
 };
 
 /// The load generator decodes millions of records.
@@ -47,6 +48,8 @@ enum Check {
     Search(suites::search::Options),
     /// Runs `release`, and then `search`.
     Nightly(suites::NightlyOptions),
+    /// Downloads Apache Kafka, and runs `quorate dev --brokers 3`.
+    Demo(demo::Options),
     /// Builds a tarball and a Debian package.
     Dist(dist::Options),
     /// Checks that programs and data directories of the baseline release still work.
@@ -102,6 +105,7 @@ fn main() -> ExitCode {
         Check::Release(options) => suites::release::run(&options),
         Check::Search(options) => suites::search::run(&options),
         Check::Nightly(options) => suites::nightly(&options),
+        Check::Demo(options) => demo::run(&options),
         Check::Dist(options) => dist::run(&options),
         Check::Compat(options) => compat::run(&options),
         Check::Manual(options) => manual::run(&options),

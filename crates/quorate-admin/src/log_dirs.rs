@@ -41,6 +41,31 @@ pub async fn brokers(
     Err(failure)
 }
 
+/// Returns the voters' addresses, for which a broker asks the leader.
+pub async fn controllers(connector: &Connector, brokers: &[Endpoint]) -> Result<Vec<Endpoint>> {
+    let ask = async |endpoint| {
+        let mut connection = Connection::open_with(connector, endpoint, TIMEOUT / 3).await?;
+        if !connection.is_broker() {
+            return Ok(brokers.to_vec());
+        }
+        let quorum = connection.describe_quorum().await?;
+        let listeners = quorum.iter().flat_map(|it| it.listeners()).filter_map(|it| it.1);
+        let voters = Vec::from_iter(listeners.map(|it| Endpoint::new(&it.host, it.port)));
+        match voters.is_empty() {
+            true => Err(ErrorKind::NoLeader.error(format!("{endpoint} names no controller"))),
+            false => Ok(voters),
+        }
+    };
+    let mut result = Err(ErrorKind::Unreachable.error("no broker was given"));
+    for endpoint in brokers {
+        result = ask(endpoint).await;
+        if result.is_ok() {
+            break;
+        }
+    }
+    result
+}
+
 /// Connects to a broker, and checks that it belongs to this cluster.
 pub async fn connect(
     connector: &Connector,

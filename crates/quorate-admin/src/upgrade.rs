@@ -89,7 +89,8 @@ async fn request(connector: &Connector, validate_only: bool, leader: &Endpoint) 
     // static.
     let levels = connection.versions().feature("metadata.version");
     if levels.is_some_and(|(_, newest)| newest <= NEWEST_OF_4_0) {
-        let message = format!("the leader at {leader} runs Kafka 4.0, which lacks this upgrade");
+        let message =
+            format!("the leader at {leader} runs Kafka 4.0 or older, which lacks this upgrade");
         return Err(ErrorKind::Unsupported.error(message));
     }
     let request = UpdateKRaftVersionRequest { version: KRaftVersion(1), validate_only };

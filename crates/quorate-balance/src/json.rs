@@ -2,17 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 
-use serde::de::{self, MapAccess, Visitor};
+use serde::de::{self, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
-use serde_json::Value;
+use serde_json::{Number, Value};
 
 use crate::error::{Error, require};
 use crate::layout::{Broker, Layout, Move, Partition, Plan, printable};
 
 /// The largest input of [`Layout::from_json`].
 pub const MAX_LAYOUT_BYTES: u64 = 256 << 20;
+/// The longest string of Kafka's protocol.
+const MAX_RACK_BYTES: usize = i16::MAX as usize;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase", expecting = "a layout object")]
@@ -39,6 +40,13 @@ impl Layout {
             serde_json::from_slice(json).map_err(|error| {
                 Error::Invalid(format!("{}; correct the JSON", printable(&error.to_string())))
             })?;
+        for Broker { id, rack, .. } in &brokers {
+            let bytes = rack.as_ref().map_or(0, String::len);
+            require!(
+                bytes <= MAX_RACK_BYTES,
+                "the rack of broker {id} has {bytes} bytes (limit {MAX_RACK_BYTES}); use its broker.rack"
+            );
+        }
         let layout =
             Layout { brokers, partitions, replication_factors, repair_only, traffic: false };
         layout.validate()?;
@@ -60,24 +68,49 @@ impl Plan {
     }
 }
 
-pub(crate) fn shared_string<'de, D: Deserializer<'de>>(input: D) -> Result<Arc<str>, D::Error> {
-    String::deserialize(input).map(Arc::from)
+/// A partition of the file.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a partition object")]
+pub(crate) struct Entry {
+    topic: String,
+    partition: i32,
+    replicas: Vec<i32>,
+    #[serde(default)]
+    size: Bytes,
+    #[serde(default, rename = "writeRate")]
+    write_rate: Bytes,
+    /// kafka-reassign-partitions writes it.
+    #[serde(default, rename = "log_dirs")]
+    _log_dirs: IgnoredAny,
 }
 
-pub(crate) fn write_rate<'de, D: Deserializer<'de>>(input: D) -> Result<u64, D::Error> {
-    struct Rate;
-    impl Visitor<'_> for Rate {
-        type Value = u64;
-
-        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("a writeRate in whole bytes per second, 0 or more")
-        }
-
-        fn visit_u64<E: de::Error>(self, rate: u64) -> Result<u64, E> {
-            Ok(rate)
-        }
+impl From<Entry> for Partition {
+    fn from(Entry { topic, partition, replicas, size, write_rate, .. }: Entry) -> Partition {
+        let (topic, size, write_rate) = (topic.into(), size.0, write_rate.0);
+        Partition { topic, partition, replicas, size, write_rate, lost: Vec::new(), pinned: false }
     }
-    input.deserialize_u64(Rate)
+}
+
+/// A whole number in any notation, such as `1e12`.
+#[derive(Default, Deserialize)]
+#[serde(try_from = "Number")]
+struct Bytes(u64);
+
+impl TryFrom<Number> for Bytes {
+    type Error = String;
+
+    fn try_from(number: Number) -> Result<Bytes, String> {
+        let whole = number.as_f64().filter(|it| it.fract() == 0.0 && (0.0..1e19).contains(it));
+        number.as_u64().or(whole.map(|it| it as u64)).map(Bytes).ok_or_else(|| {
+            format!(
+                "invalid value `{number}`, expected a writeRate, size or capacity in whole bytes"
+            )
+        })
+    }
+}
+
+pub(crate) fn capacity<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u64>, D::Error> {
+    Ok(Option::<Bytes>::deserialize(input)?.map(|it| it.0))
 }
 
 fn version<'de, D: Deserializer<'de>>(input: D) -> Result<(), D::Error> {

@@ -42,31 +42,27 @@ pub struct Broker {
     /// Whether the broker can gain, keep or lose replicas.
     pub state: BrokerState,
     /// The disk space in bytes; `None` is unlimited.
+    #[serde(default, deserialize_with = "crate::json::capacity")]
     pub capacity: Option<u64>,
 }
 
 /// A partition of a [`Layout`].
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(from = "crate::json::Entry")]
 pub struct Partition {
     /// The topic name.
-    #[serde(deserialize_with = "crate::json::shared_string")]
     pub topic: Arc<str>,
     /// The index within the topic.
     pub partition: i32,
     /// Broker ids, the preferred leader first.
     pub replicas: Vec<i32>,
     /// The bytes of one replica.
-    #[serde(default)]
     pub size: u64,
     /// The bytes that are written per second.
-    #[serde(default, rename = "writeRate", deserialize_with = "crate::json::write_rate")]
     pub write_rate: u64,
     /// The brokers among `replicas` that remain, but whose copy is in a failed log directory.
-    #[serde(skip)]
     pub lost: Vec<i32>,
     /// The partition counts as load, but its replicas are neither changed nor validated.
-    #[serde(skip)]
     pub pinned: bool,
 }
 

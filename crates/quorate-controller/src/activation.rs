@@ -19,6 +19,7 @@ use crate::ControllerConfig;
 use crate::active::Active;
 use crate::error::{ApiError, code};
 use crate::features::UnsupportedLevel;
+use crate::kafka3;
 use crate::turn::Turn;
 
 const MIN_HANDOVER_DELAY: Duration = Duration::from_secs(1);
@@ -126,6 +127,11 @@ impl Activation {
         }
         if let Err(reason) = self.check_image(turn.image) {
             return self.hand_over(turn.config, turn.now(), &reason);
+        }
+        if kafka3::needs_zookeeper(turn.config, turn.latest()) {
+            let reason = "the migration from ZooKeeper is unfinished, and only Kafka 3.9 controllers \
+                          write to ZooKeeper; finish the migration with them";
+            return self.hand_over(turn.config, turn.now(), reason);
         }
         let version = turn.metadata_version().name();
         info!(metadata.version = %version, "this node is the active controller");

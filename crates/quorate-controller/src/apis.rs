@@ -5,7 +5,7 @@ mod error_responses;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use quorate_driver::service::{ApiSpec, ReplyId, ResponseFormat, ServiceRequest};
+use quorate_driver::service::{ApiSpec, ReplyId, ServiceRequest};
 use quorate_wire::message::*;
 
 use crate::activation::Role;
@@ -90,7 +90,7 @@ pub(crate) fn dispatch(
     turn: &mut Turn<'_, '_>,
     id: ReplyId,
     request: ServiceRequest,
-    envelope: Option<ResponseFormat>,
+    envelope: Option<envelope::Forwarded>,
 ) -> Result<(), i16> {
     let route = ROUTES
         .iter()

@@ -10,6 +10,7 @@ use quorate_core::{Endpoints, ListenerName, NodeId};
 use self::security::SecurityConfig;
 use crate::configs::values::{parse_bool, parse_int};
 use crate::configs::{groups, is_sensitive, schema};
+use crate::units;
 
 /// The settings of a [`Controller`](crate::Controller).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +72,8 @@ pub struct ControllerConfig {
     /// The time for which a broker must be down before its replicas are rebuilt. Zero is never.
     pub(crate) heal_after: Duration,
     pub(crate) heal_rate: u64,
+    /// `zookeeper.metadata.migration.enable`. Kafka 4 ignores it, so no value is invalid.
+    pub(crate) expects_zookeeper: bool,
 }
 
 /// The keys `quorate.broker.*`.
@@ -184,6 +187,7 @@ impl ControllerConfig {
             catch_up_time: Duration::from_secs(45),
             replica_lag: Duration::from_secs(30),
             impaired_failover: false,
+            expects_zookeeper: false,
             heal_after: Duration::ZERO,
             heal_rate: crate::balance::DEFAULT_RATE,
             properties: BTreeMap::new(),
@@ -213,7 +217,7 @@ impl ControllerConfig {
         let error = |reason| ConfigError { key: key.to_owned(), value: value.to_owned(), reason };
         let mut setters = SETTERS.iter().chain(security::SETTERS);
         if let Some((_, set)) = setters.find(|(name, _)| *name == key) {
-            set(self, value).map_err(error)?;
+            set(self, &units::bare(key, value)).map_err(|it| error(it + units::hint(key)))?;
         } else if let Some((_, definition)) = schema::synonyms().find(|(name, _)| *name == key) {
             definition.check_static(value).map_err(error)?;
         } else if groups::static_keys().any(|name| name == key) {
@@ -228,6 +232,9 @@ impl ControllerConfig {
     /// Adds a property that [`set`](ControllerConfig::set) does not read to this node's
     /// DescribeConfigs responses. The values of passwords and of unknown keys are hidden.
     pub fn report(&mut self, key: &str, value: &str) {
+        if key == "zookeeper.metadata.migration.enable" {
+            self.expects_zookeeper = parse_bool(value) == Some(true);
+        }
         let value = if is_sensitive(key) { "" } else { value.trim() };
         self.properties.insert(key.to_owned(), value.to_owned());
     }

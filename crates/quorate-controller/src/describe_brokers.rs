@@ -98,6 +98,7 @@ fn broker(active: &Active, turn: &Turn<'_, '_>, broker: &Broker) -> DescribedBro
     described.critical = turn.requests.census.broker(view.id).map(|it| it.critical.clone());
     described.replicas = turn.requests.census.broker(view.id).map_or(-1, |it| count(it.replicas));
     described.is_draining = view.is_draining;
+    described.rack = broker.record().rack.clone().unwrap_or_default();
     // This visits each of the broker's partitions.
     if view.is_demoted && view.led_partitions > 0 {
         let movable = Updater::new(turn, active.brokers.removals()).movable_leaderships(view.id);

@@ -10,38 +10,57 @@ use quorate_wire::message::{DefaultPrincipalData, EnvelopeRequest, EnvelopeRespo
 use crate::activation::Role;
 use crate::apis;
 use crate::error::{ApiError, code};
+use crate::kafka3::{OldVersion, has_only_kafka_3};
 use crate::request::Responder;
 use crate::turn::Turn;
+
+/// How the response to a forwarded request is encoded.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Forwarded {
+    outer: ResponseFormat,
+    old_version: Option<OldVersion>,
+}
 
 /// Handles the embedded request as if the client had sent it to this listener.
 pub(crate) fn open(role: &mut Role, turn: &mut Turn<'_, '_>, envelope: Responder<EnvelopeRequest>) {
     let (id, outer) = (envelope.reply.id, &envelope.reply.request);
-    let result = embedded_request(envelope.request(), outer.context().clone())
-        .and_then(|request| apis::dispatch(role, turn, id, request, Some(outer.response_format())));
+    let frame = &envelope.request().request_data;
+    let (old_version, upgraded) =
+        OldVersion::upgrade(frame).filter(|_| has_only_kafka_3(turn.latest())).unzip();
+    let forwarded = Forwarded { outer: outer.response_format(), old_version };
+    let result = embedded_request(
+        envelope.request(),
+        upgraded.unwrap_or_else(|| frame.clone()),
+        outer.context().clone(),
+    )
+    .and_then(|request| apis::dispatch(role, turn, id, request, Some(forwarded)));
     if let Err(code) = result {
         envelope.respond_now(turn, Err(ApiError::bare(code)));
     }
 }
 
 /// Encodes an Envelope response around an encoded response, or with an error code of its own.
-pub(crate) fn response(format: ResponseFormat, content: Result<Bytes, i16>) -> Option<Bytes> {
+pub(crate) fn response(format: Forwarded, mut content: Result<Bytes, i16>) -> Option<Bytes> {
+    if let (Ok(data), Some(old)) = (&mut content, format.old_version) {
+        *data = old.downgrade(data)?;
+    }
     let response = match content {
         Ok(data) => EnvelopeResponse { response_data: Some(data), ..Default::default() },
         Err(error_code) => EnvelopeResponse { error_code, ..Default::default() },
     };
-    format.encode(&response).ok()
+    format.outer.encode(&response).ok()
 }
 
 fn embedded_request(
     envelope: &EnvelopeRequest,
+    frame: Bytes,
     mut context: RequestContext,
 ) -> Result<ServiceRequest, i16> {
     let client = principal(envelope).ok_or(code::PRINCIPAL_DESERIALIZATION_FAILURE)?;
     context.principal = Principal::new(&client.kind, &client.name);
     context.is_token_authenticated = client.token_authenticated;
     context.address = address(&envelope.client_host_address).ok_or(code::INVALID_REQUEST)?;
-    ServiceRequest::parse(envelope.request_data.clone(), context)
-        .map_err(|_| code::UNSUPPORTED_VERSION)
+    ServiceRequest::parse(frame, context).map_err(|_| code::UNSUPPORTED_VERSION)
 }
 
 /// Reads the format of Kafka's default principal builder: a version, then the data.

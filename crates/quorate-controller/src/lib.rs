@@ -34,6 +34,7 @@ mod error;
 mod features;
 mod hash_order;
 mod health;
+mod kafka3;
 #[doc(hidden)]
 pub mod monitor;
 mod overview;
@@ -48,6 +49,8 @@ mod scram;
 mod tokens;
 mod topics;
 mod turn;
+#[doc(hidden)]
+pub mod units;
 
 pub use apis::unimplemented_apis;
 pub use brokers::{EarlyFencing, Evidence};
@@ -59,6 +62,8 @@ pub use controller::{Controller, Statistics};
 pub use credentials::CredentialView;
 #[doc(hidden)]
 pub use features::UnsupportedLevel;
+#[doc(hidden)]
+pub use kafka3::has_only_kafka_3;
 pub use overview::{BrokerOverview, OfflinePartition, Overview};
 #[doc(hidden)]
 pub use partitions::is_replica_lost;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{Instant, RateLimit};
-use quorate_driver::service::{CallId, Context, ReplyId, ResponseFormat, ServiceRequest};
+use quorate_driver::service::{CallId, Context, ReplyId, ServiceRequest};
 use quorate_wire::codec::Reader;
 use quorate_wire::message::{ApiKey, Request};
 use quorate_wire::{DecodeError, DecodeErrorKind, Message};
@@ -85,7 +85,7 @@ pub(crate) struct Reply {
     pub(crate) id: ReplyId,
     pub(crate) request: ServiceRequest,
     /// The format of the Envelope response, if a broker forwarded the request.
-    pub(crate) envelope: Option<ResponseFormat>,
+    pub(crate) envelope: Option<envelope::Forwarded>,
     /// [`Api::encode_error`] of the request's API.
     pub(crate) encode_error: fn(&ServiceRequest, &ApiError) -> Option<Bytes>,
 }

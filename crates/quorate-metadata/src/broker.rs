@@ -19,6 +19,17 @@ impl Broker {
         Broker { record, registration_offset }
     }
 
+    /// The highest level of `metadata.version` that the broker has registered.
+    #[doc(hidden)]
+    pub fn max_metadata_level(&self) -> Option<i16> {
+        let mut features = self.record.features.iter();
+        Some(
+            features
+                .rfind(|it| it.name == crate::features::METADATA_VERSION)?
+                .max_supported_version,
+        )
+    }
+
     /// The broker id.
     pub fn id(&self) -> i32 {
         self.record.broker_id

@@ -47,4 +47,5 @@ pub(crate) enum Key {
     },
     Token(Box<str>),
     ZkMigration,
+    FinishedZkMigration,
 }

@@ -55,7 +55,7 @@
 //! | ProducerIds | sets the next producer id |
 //! | quotas, ACLs, SCRAM credentials, delegation tokens | stored encoded by key, or removed |
 //! | BeginTransaction, EndTransaction, AbortTransaction | see below |
-//! | ZkMigrationState | stored while the migration is unfinished; Kafka 4 drops it |
+//! | ZkMigrationState | stored for a cluster that comes from ZooKeeper; Kafka 4 drops it |
 //! | NoOp | none |
 //!
 //! The records of a transaction (KIP-868) take effect together when it ends. Until then they are

@@ -23,6 +23,7 @@ type Result<T = ()> = std::result::Result<T, ApplyErrorKind>;
 /// The states of an unfinished migration from ZooKeeper (KIP-866).
 const MIGRATION: i8 = 1;
 const PRE_MIGRATION: i8 = 2;
+const POST_MIGRATION: i8 = 3;
 /// The highest `metadata.version` at which a migration can run.
 const KAFKA_3_9: i16 = 21;
 
@@ -125,15 +126,21 @@ impl<'a> Replay<'a> {
                 check_known(name, &record.unknown)?;
                 self.remove(Key::Token(record.token_id.into()))
             }
-            // Differs from Kafka 4, which drops the state. Kafka 3.9 needs it to finish a migration.
-            MetadataRecord::ZkMigrationState(record) => match record.zk_migration_state {
-                MIGRATION | PRE_MIGRATION
-                    if self.state.metadata_version().is_none_or(|it| it.level() <= KAFKA_3_9) =>
-                {
-                    self.put(Key::ZkMigration, MetadataRecord::ZkMigrationState(record))
-                }
-                _ => self.remove(Key::ZkMigration),
-            },
+            // Differs from Kafka 4, which drops the state. Kafka 3.9 needs it to finish a migration,
+            // and to become active afterwards if its file still enables one.
+            MetadataRecord::ZkMigrationState(record) => {
+                self.remove(Key::ZkMigration)?;
+                self.remove(Key::FinishedZkMigration)?;
+                let key = match record.zk_migration_state {
+                    _ if self.state.metadata_version().is_some_and(|it| it.level() > KAFKA_3_9) => {
+                        return Ok(());
+                    }
+                    MIGRATION | PRE_MIGRATION => Key::ZkMigration,
+                    POST_MIGRATION => Key::FinishedZkMigration,
+                    _ => return Ok(()),
+                };
+                self.put(key, MetadataRecord::ZkMigrationState(record))
+            }
             MetadataRecord::NoOp(_) => Ok(()),
             MetadataRecord::BeginTransaction(_)
             | MetadataRecord::EndTransaction(_)

@@ -3,10 +3,10 @@
 use std::fmt::Display;
 
 use quorate_core::NodeId;
-use quorate_metadata::features::{self, KRAFT_VERSION, METADATA_VERSION, V4_0_IV3};
+use quorate_metadata::features::{self, KRAFT_VERSION, METADATA_VERSION};
 use quorate_metadata::{BROKER_RESOURCE, Metadata, MetadataVersion};
 use quorate_server::text::escape;
-use quorate_server::{Config, DryRun, outdated_configs};
+use quorate_server::{Config, DryRun, has_only_kafka_3, outdated_configs};
 use quorate_storage::verify::{AtStart, Damage, Loss, verify};
 use quorate_storage::{FileSystem, LOG_DIR, meta_properties, quorum_state, repair};
 use quorate_wire::metadata::MetadataRecord;
@@ -14,6 +14,8 @@ use quorate_wire::metadata::MetadataRecord;
 use crate::replay::{Replay, files};
 use crate::{OnProgress, Problem, Progress, Result};
 
+/// The highest `metadata.version` of the oldest supported release.
+const KAFKA_3_9: i16 = 21;
 const REPAIR: &str = "see `quorate log verify`, and repair this node before you stop any other";
 const RAISE_VERSION: &str =
     "with Kafka 3.9, raise metadata.version to 3.3-IV3 or later first (kafka-features.sh upgrade)";
@@ -127,7 +129,7 @@ impl Report {
             Ok((records, replay)) => {
                 self.check_features(config, &replay);
                 self.check_quorum(fs, config, &replay);
-                self.check_brokers(replay.metadata());
+                self.check_brokers(config, replay.metadata());
                 self.check_records(config, &records);
             }
             Err(_) if is_damaged => self.warn(
@@ -219,7 +221,8 @@ impl Report {
         if metadata.has_unfinished_zk_migration() {
             self.problem(
                 "the migration from ZooKeeper is not finished",
-                "finalize it with Kafka 3.9, and upgrade the cluster to Kafka 4.0 or later",
+                "once all brokers run in KRaft mode, restart the Kafka 3.9 controllers without \
+                 zookeeper.metadata.migration.enable",
             );
         }
     }
@@ -277,20 +280,27 @@ impl Report {
     }
 
     /// Finds old brokers, and the stored configs that stand in the way of their upgrade.
-    fn check_brokers(&mut self, metadata: &Metadata) {
-        let old = metadata.brokers().filter(|broker| {
-            let mut features = broker.record().features.iter();
-            let range = features.rfind(|feature| feature.name == METADATA_VERSION);
-            range.is_none_or(|range| range.max_supported_version < V4_0_IV3.level())
-        });
+    fn check_brokers(&mut self, config: &Config, metadata: &Metadata) {
+        let old = metadata.brokers().filter(|it| it.max_metadata_level() < Some(KAFKA_3_9));
         let old: Vec<i32> = old.map(|broker| broker.id()).collect();
         if !old.is_empty() {
             self.warn(
                 format!(
-                    "the brokers {old:?} last registered with a release older than Kafka 4.0, \
+                    "the brokers {old:?} last registered with a release older than Kafka 3.9, \
                      which Quorate does not support"
                 ),
                 "upgrade them first, or unregister those that are retired",
+            );
+        }
+        let settings = config.settings();
+        let is_set = |key| settings.iter().any(|it| it.key == key && it.origin != "default");
+        if has_only_kafka_3(metadata)
+            && is_set("delegation.token.master.key")
+            && !is_set("delegation.token.secret.key")
+        {
+            self.problem(
+                "Quorate ignores delegation.token.master.key, so delegation tokens would stop working",
+                "rename it to delegation.token.secret.key, which Kafka 3.9 reads too",
             );
         }
         for config in outdated_configs(metadata) {

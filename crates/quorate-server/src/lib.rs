@@ -44,7 +44,9 @@ pub use http::status::{plan_as_json, pool_as_json};
 pub use quorate_controller::Loggers;
 pub use quorate_controller::Statistics;
 #[doc(hidden)]
-pub use quorate_controller::{OutdatedConfig, balance, is_replica_lost, outdated_configs};
+pub use quorate_controller::{
+    OutdatedConfig, balance, has_only_kafka_3, is_replica_lost, outdated_configs, units,
+};
 pub use quorate_network::Connector;
 pub use server::Server;
 pub use workload::Workload;

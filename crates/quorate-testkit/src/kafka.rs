@@ -13,6 +13,10 @@ use crate::workspace_root;
 /// The releases that Quorate is tested with, newest first.
 pub const VERSIONS: [&str; 3] = ["4.4.0", "4.2.1", "4.0.0"];
 
+/// The oldest supported release. Its clients and tools lack parts of what the other checks use.
+#[doc(hidden)]
+pub const LAST_WITH_ZOOKEEPER: &str = "3.9.2";
+
 /// The newest slf4j-simple that is compatible with these releases. It logs to stderr.
 const SLF4J: &str = "1.7.36";
 
@@ -88,7 +92,7 @@ impl Release {
         check_java()?;
         let release = Release { version: version.to_owned() };
         if !release.is_installed()? {
-            release.download(&release.dir(), &[format!("org.slf4j:slf4j-simple:{SLF4J}")])?;
+            release.download(&release.home(), &[format!("org.slf4j:slf4j-simple:{SLF4J}")])?;
         }
         Ok(release)
     }
@@ -100,7 +104,7 @@ impl Release {
     pub fn install_with(version: &str, name: &str, artifacts: &[String]) -> Result<PathBuf> {
         check_java()?;
         let release = Release { version: version.to_owned() };
-        let dir = release.dir().join(name);
+        let dir = release.home().join(name);
         let libs = dir.join("libs");
         if libs.try_exists()? {
             if fs::read_to_string(dir.join("pom.xml")).ok() == Some(release.pom(artifacts)) {
@@ -122,22 +126,24 @@ impl Release {
         self.version.rsplit_once('.').map_or(&self.version, |(family, _)| family)
     }
 
-    /// Tells whether its formatter writes the layout of 4.0 to 4.3.
+    /// Tells whether its formatter writes the layout of 3.9 to 4.3.
     pub fn has_old_layout(&self) -> bool {
-        ["4.0", "4.1", "4.2", "4.3"].contains(&self.family())
+        ["3.9", "4.0", "4.1", "4.2", "4.3"].contains(&self.family())
     }
 
     pub(crate) fn version_numbers(&self) -> Vec<u32> {
         self.version.split('.').map_while(|part| part.parse().ok()).collect()
     }
 
-    fn dir(&self) -> PathBuf {
+    /// Returns the value of `KAFKA_HOME`.
+    #[doc(hidden)]
+    pub fn home(&self) -> PathBuf {
         workspace_root().join("kafka").join(&self.version)
     }
 
     /// Returns the directory of the jars.
     pub fn libs(&self) -> PathBuf {
-        self.dir().join("libs")
+        self.home().join("libs")
     }
 
     fn is_installed(&self) -> Result<bool> {
@@ -157,6 +163,8 @@ impl Release {
         maven.args(["--batch-mode", "--quiet", "--file"]).arg(&pom).stdin(Stdio::null());
         maven.args(["-Dstyle.color=never", "-Dmaven.wagon.http.retryHandler.count=5"]);
         maven.args([COPY_DEPENDENCIES, "-DincludeScope=runtime"]);
+        // Kafka 3.9 brings a binding of its own.
+        maven.arg("-DexcludeArtifactIds=slf4j-reload4j");
         maven.arg(format!("-DoutputDirectory={}", partial.display()));
         let mut attempt = || match maven.status().context("cannot start mvn")? {
             status if status.success() => Ok(()),

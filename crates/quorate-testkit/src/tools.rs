@@ -8,7 +8,8 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::{Process, ProcessCluster, Release, TIMEOUT, run};
 
 /// The scripts in Kafka's `bin` directory and their classes in `org.apache.kafka.tools`.
-const CLASSES: [(&str, &str); 11] = [
+const CLASSES: [(&str, &str); 12] = [
+    ("kafka-acls", "AclCommand"),
     ("kafka-cluster", "ClusterTool"),
     // It is in this package in 4.4, but not in 4.0.
     ("kafka-configs", "ConfigCommand"),

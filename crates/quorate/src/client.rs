@@ -1,4 +1,4 @@
-//! Connects `--bootstrap-controller`, `--command-config` and stderr to the admin library.
+//! Connects the flags that select a cluster, and stderr, to the admin library.
 //!
 //! Their environment variables are read only when a command connects. As clap's defaults, they
 //! would conflict with the flags that name a file or a directory instead.
@@ -7,14 +7,14 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_admin::{Admin, Connector, Endpoint, Progress};
+use quorate_admin::{Admin, Connector, Endpoint, Progress, block_on, log_dirs};
 use quorate_server::{ClientConfig, split_host_port};
 
 use crate::failure::Failure;
 use crate::terminal::note;
 
 const CONTROLLERS_VARIABLE: &str = "QUORATE_BOOTSTRAP_CONTROLLER";
-const CONFIG_VARIABLE: &str = "QUORATE_COMMAND_CONFIG";
+pub(crate) const CONFIG_VARIABLE: &str = "QUORATE_COMMAND_CONFIG";
 
 // How a command authenticates. A doc comment would replace each command's description.
 #[derive(Debug, clap::Args)]
@@ -34,7 +34,7 @@ impl Security {
 }
 
 /// Loads a file and its stores, and prints their warnings on stderr.
-pub(crate) fn load(file: &Path) -> Result<(ClientConfig, Connector), Failure> {
+fn load(file: &Path) -> Result<(ClientConfig, Connector), Failure> {
     let config = ClientConfig::read(file)?;
     let connector = config
         .connector()
@@ -43,39 +43,107 @@ pub(crate) fn load(file: &Path) -> Result<(ClientConfig, Connector), Failure> {
     Ok((config, connector))
 }
 
-// The connection flags of a command that has subcommands.
+// The flags that lead to the brokers.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(crate) struct Brokers {
+    /// The addresses of one or more brokers. They can replace --bootstrap-controller while there is
+    /// a leader. Commands that move partitions also read the sizes and disks through them.
+    #[arg(long, global = true, value_name = "HOST:PORT,...", value_delimiter = ',')]
+    bootstrap_server: Vec<String>,
+    /// Kafka client properties with the TLS and SASL settings for the brokers [default: those of
+    /// --command-config if --bootstrap-server is the only address, and otherwise none]
+    #[arg(long, global = true, value_name = "FILE")]
+    broker_config: Option<PathBuf>,
+    /// The connector with which a broker has named the controllers.
+    #[arg(skip)]
+    working: Option<Connector>,
+}
+
+impl Brokers {
+    pub(crate) fn are_given(&self) -> bool {
+        !self.bootstrap_server.is_empty() || self.broker_config.is_some()
+    }
+
+    pub(crate) fn endpoints(&self) -> Result<Vec<Endpoint>, Failure> {
+        self.bootstrap_server.iter().map(|it| parse_endpoint("--bootstrap-server", it)).collect()
+    }
+
+    pub(crate) fn connector(&self) -> Result<Connector, Failure> {
+        match (&self.working, &self.broker_config) {
+            (None, Some(file)) => Ok(load(file)?.1),
+            (working, _) => Ok(working.clone().unwrap_or_else(Connector::plaintext)),
+        }
+    }
+
+    fn find_controllers(&mut self, default: &Connector) -> Result<Vec<Endpoint>, Failure> {
+        let connector =
+            if self.broker_config.is_some() { self.connector()? } else { default.clone() };
+        let found = block_on(log_dirs::controllers(&connector, &self.endpoints()?));
+        self.working = Some(connector);
+        found.map_err(|error| {
+            Failure::new(format!(
+                "cannot find the controllers through a broker: {}",
+                error.message()
+            ))
+            .next(
+                "check --bootstrap-server, and the settings in --broker-config or --command-config",
+            )
+            .next("if the brokers are down or the quorum has no leader, use --bootstrap-controller")
+        })
+    }
+}
+
+// The flags that select a cluster.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Controllers {
-    /// The addresses of one or more controllers [default: from a node's file in --command-config,
-    /// or $QUORATE_BOOTSTRAP_CONTROLLER]
+    /// The addresses of the controllers. List all of them if one may be down [default: from the
+    /// file of --command-config, or $QUORATE_BOOTSTRAP_CONTROLLER]
     // kafka-metadata-quorum takes it before the subcommand.
     #[arg(long, global = true, value_name = "HOST:PORT,...", value_delimiter = ',')]
     bootstrap_controller: Vec<String>,
     #[command(flatten)]
     security: Security,
+    #[command(flatten)]
+    brokers: Brokers,
 }
 
 impl Controllers {
-    pub(crate) fn bootstrap(&self) -> Result<Bootstrap<'_>, Failure> {
-        Ok(Bootstrap { controllers: &self.bootstrap_controller, security: &self.security })
+    pub(crate) fn bootstrap(&self) -> Bootstrap<'_> {
+        let Controllers { bootstrap_controller: controllers, security, brokers } = self;
+        Bootstrap { controllers, security, brokers }
     }
 }
 
-/// The controllers that a command contacts first, and how it authenticates.
+/// The nodes that a command contacts first, and how it authenticates.
 #[derive(Clone, Copy)]
 pub(crate) struct Bootstrap<'a> {
     pub(crate) controllers: &'a [String],
     pub(crate) security: &'a Security,
+    pub(crate) brokers: &'a Brokers,
+}
+
+/// The result of [`Bootstrap::resolve`].
+pub(crate) struct Target {
+    /// At least one address.
+    pub(crate) controllers: Vec<Endpoint>,
+    pub(crate) connector: Connector,
+    pub(crate) brokers: Brokers,
+}
+
+/// The source of the controllers, if a command has `--bootstrap-server` and also a default for them.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Prefer {
+    Brokers,
+    /// For commands that use both, and that check that they are one cluster.
+    Defaults,
 }
 
 impl Bootstrap<'_> {
-    /// Applies the defaults, and returns at least one address.
-    ///
-    /// A node's file on the command line takes precedence over the addresses in the environment,
-    /// which may be those of another cluster.
-    pub(crate) fn resolve(self) -> Result<(Vec<Endpoint>, Connector), Failure> {
+    /// Applies the defaults. The command line takes precedence over the addresses in the
+    /// environment, which may be those of another cluster.
+    pub(crate) fn resolve(self, prefer: Prefer) -> Result<Target, Failure> {
         let given = self.controllers.iter().map(|entry| endpoint(entry));
-        let mut endpoints = given.collect::<Result<Vec<_>, _>>()?;
+        let mut controllers = given.collect::<Result<Vec<_>, _>>()?;
         let origin = |it: Failure| it.next(format!("{CONFIG_VARIABLE} names this file"));
         let loaded = match (&self.security.command_config, variable(CONFIG_VARIABLE)) {
             (Some(file), _) => Some(load(file)?),
@@ -83,31 +151,41 @@ impl Bootstrap<'_> {
             (None, None) => None,
         };
         let (config, connector) = loaded.unzip();
+        let (connector, mut brokers) =
+            (connector.unwrap_or_else(Connector::plaintext), self.brokers.clone());
         let from_file = || config.as_ref().map_or(Ok(Vec::new()), ClientConfig::controllers);
-        if endpoints.is_empty() && self.security.command_config.is_some() {
-            endpoints = from_file()?;
+        let has_brokers = !brokers.bootstrap_server.is_empty();
+        if !has_brokers || prefer == Prefer::Defaults {
+            if controllers.is_empty() && self.security.command_config.is_some() {
+                controllers = from_file()?;
+            }
+            if controllers.is_empty() {
+                controllers = match variable(CONTROLLERS_VARIABLE) {
+                    Some(list) => (list.to_string_lossy().split(','))
+                        .map(|entry| parse_endpoint(CONTROLLERS_VARIABLE, entry))
+                        .collect::<Result<_, _>>()?,
+                    None => from_file()?,
+                };
+            }
         }
-        if endpoints.is_empty() {
-            endpoints = match variable(CONTROLLERS_VARIABLE) {
-                Some(list) => (list.to_string_lossy().split(','))
-                    .map(|entry| parse_endpoint(CONTROLLERS_VARIABLE, entry))
-                    .collect::<Result<_, _>>()?,
-                None => from_file()?,
-            };
+        if controllers.is_empty() && has_brokers {
+            controllers = brokers.find_controllers(&connector)?;
         }
-        if endpoints.is_empty() {
+        if controllers.is_empty() {
             return Err(Failure::new("--bootstrap-controller is required")
                 .next("for example: --bootstrap-controller c1.example.com:9093")
                 .next(format!(
-                    "or set {CONTROLLERS_VARIABLE}, or pass a node's file with --command-config"
+                    "or set {CONTROLLERS_VARIABLE}, pass a node's file with --command-config, or \
+                     name a broker with --bootstrap-server"
                 )));
         }
-        Ok((endpoints, connector.unwrap_or_else(Connector::plaintext)))
+        Ok(Target { controllers, connector, brokers })
     }
 
     /// Returns whether no flag or variable says anything about a connection.
     pub(crate) fn is_unset(self) -> bool {
         self.controllers.is_empty()
+            && !self.brokers.are_given()
             && self.security.command_config.is_none()
             && variable(CONTROLLERS_VARIABLE).or(variable(CONFIG_VARIABLE)).is_none()
     }
@@ -118,17 +196,23 @@ fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
-/// Creates a client that reports its progress on stderr.
+impl Target {
+    /// Creates a client that reports its progress on stderr.
+    pub(crate) fn admin(&self, timeout_s: u64) -> Admin {
+        let admin = Admin::new(self.controllers.clone())
+            .with_connector(self.connector.clone())
+            .with_timeout(Duration::from_secs(timeout_s));
+        admin.with_progress(move |progress| match progress {
+            Progress::Waiting(why) => note(&format!("waiting up to {timeout_s} s: {why}")),
+            Progress::Voters(voters) => note(&format!("the voters are {voters}")),
+            _ => {}
+        })
+    }
+}
+
+/// Creates the client of a command that needs only the controllers.
 pub(crate) fn admin(bootstrap: Bootstrap<'_>, timeout_s: u64) -> Result<Admin, Failure> {
-    let (endpoints, connector) = bootstrap.resolve()?;
-    let admin = Admin::new(endpoints)
-        .with_connector(connector)
-        .with_timeout(Duration::from_secs(timeout_s));
-    Ok(admin.with_progress(move |progress| match progress {
-        Progress::Waiting(why) => note(&format!("waiting up to {timeout_s} s: {why}")),
-        Progress::Voters(voters) => note(&format!("the voters are {voters}")),
-        _ => {}
-    }))
+    Ok(bootstrap.resolve(Prefer::Brokers)?.admin(timeout_s))
 }
 
 /// Parses one entry of `--bootstrap-controller`.
@@ -136,7 +220,7 @@ pub(crate) fn endpoint(entry: &str) -> Result<Endpoint, Failure> {
     parse_endpoint("--bootstrap-controller", entry)
 }
 
-pub(crate) fn parse_endpoint(origin: &str, entry: &str) -> Result<Endpoint, Failure> {
+fn parse_endpoint(origin: &str, entry: &str) -> Result<Endpoint, Failure> {
     match split_host_port(entry.trim()) {
         Some((host, port)) if !host.is_empty() && port > 0 => Ok(Endpoint::new(host, port)),
         _ => Err(Failure::new(format!("{origin} has {entry}, which is not HOST:PORT"))

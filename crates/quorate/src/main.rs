@@ -6,6 +6,7 @@ mod client;
 mod commands;
 mod counts;
 mod failure;
+mod help;
 mod kerberos;
 mod launcher;
 mod log_file;
@@ -17,7 +18,7 @@ mod units;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{FromArgMatches as _, Parser};
 use quorate_server::uuid;
 
 use crate::commands::{config, dev, format, info, log, metadata, migrate, quorum, run, snapshot};
@@ -33,7 +34,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[command(
     version,
     after_help = "\
-Try a local quorum:    quorate dev
+Try a local cluster:   quorate dev --brokers 3
 Set up a controller:   quorate format --help, then quorate run --help
 
 Environment, for the commands that need a running quorum:
@@ -56,16 +57,18 @@ struct Arguments {
 enum Command {
     /// Saves the committed metadata of a running quorum to a file, or verifies such a file.
     Backup(commands::backup::Args),
-    /// Lists, demotes and drains brokers, and checks whether they can stop.
+    /// Lists, demotes, drains and unregisters brokers, and checks whether they can stop.
+    #[command(alias = "brokers")]
     Broker(commands::broker::Args),
     /// Checks a configuration file and shows its effective values.
     #[command(subcommand)]
     Config(config::Command),
     /// Configures, formats and runs a controller from environment variables.
     Container(commands::container::Args),
-    /// Runs three local controllers and shows how to attach a Kafka broker.
+    /// Runs a local cluster: three controllers, and with --brokers, real Kafka brokers.
     Dev(dev::Args),
     /// Finds out what is wrong with a running quorum, and what to do next.
+    #[command(visible_alias = "status")]
     Doctor(commands::doctor::Args),
     /// Formats the directories of a node, as kafka-storage does.
     Format(format::Args),
@@ -83,7 +86,8 @@ enum Command {
     Moves(commands::moves::Args),
     /// Evens out replicas, leaders and bytes over the brokers, and fills new ones.
     Rebalance(commands::moves::tasks::Rebalance),
-    /// Changes the replication factor of topics, and brings offline partitions back.
+    /// Lists topics, changes their replication factor, and brings offline partitions back.
+    #[command(alias = "topics")]
     Topic(commands::moves::tasks::Topic),
     /// Prints a random UUID to use as a cluster id or a directory id.
     RandomUuid,
@@ -109,15 +113,17 @@ fn main() -> ExitCode {
     if launcher::is_active() {
         return exit_code(launcher::run());
     }
-    let arguments = match Arguments::try_parse() {
+    let width = help::width();
+    let matches = help::command(width).try_get_matches();
+    let arguments = match matches.and_then(|it| Arguments::from_arg_matches(&it)) {
         Ok(arguments) => arguments,
         Err(error) if error.use_stderr() => {
             error.to_string().lines().for_each(terminal::note);
             return Exit::Refused.into();
         }
-        Err(help) => {
+        Err(page) => {
             // A reader such as `head` may close the pipe early.
-            let _ = help.print();
+            let _ = help::print(&page, width);
             return ExitCode::SUCCESS;
         }
     };

@@ -7,6 +7,9 @@ use quorate_server::text::escape;
 
 use crate::failure::Failure;
 
+/// A longer cell does not widen its column.
+const MAX_COLUMN_WIDTH: usize = 300;
+
 /// Prints exactly one line. A closed pipe ends the command.
 pub(crate) fn say(out: &mut dyn Write, line: &str) -> Result<(), Failure> {
     writeln!(out, "{}", escape(line))
@@ -26,7 +29,7 @@ pub(crate) fn table<const N: usize>(
     let mut widths = [0; N];
     for row in rows {
         for (width, cell) in widths.iter_mut().zip(row) {
-            *width = cell.chars().count().max(*width);
+            *width = cell.chars().count().clamp(*width, MAX_COLUMN_WIDTH);
         }
     }
     for row in rows {

@@ -9,8 +9,8 @@ use quorate_testkit::pki::Authority;
 use quorate_testkit::{End, NodeSpec, Release, Tools, logs, stdout_of};
 
 use crate::case::{Case, LONG_FETCH_TIMEOUT, Stage};
-use crate::demo::round_trip;
 use crate::interop::audit::check_faults;
+use crate::round_trip::round_trip;
 use crate::secure::pki;
 use crate::step::{add_rust_target, remove_package_variables, root, succeed, target};
 

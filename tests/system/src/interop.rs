@@ -64,6 +64,8 @@ pub(crate) enum Options {
     Migrate(migrate::Options),
     /// A rolling upgrade of brokers under Quorate controllers, and then of metadata.version.
     Upgrade,
+    /// A Kafka 3.9 cluster leaves ZooKeeper, switches to Quorate and back, and upgrades its brokers.
+    Zookeeper,
     /// A Quorate voter that never campaigns among Java controllers, with a broker attached.
     Follow(mixed::Options),
     /// A Quorate leader with Java followers, and leader changes in both directions.
@@ -108,6 +110,7 @@ pub(crate) fn cases(options: Options) -> Vec<Case> {
         Options::Voters(options) => voters::cases(&options),
         Options::SlowLink(options) => slow_link::cases(&options),
         Options::Eligibility => vec![eligibility::case()],
+        Options::Zookeeper => vec![migrate::zookeeper::case()],
         Options::Upgrade => vec![brokers::upgrade::case()],
         Options::Mutations(options) => vec![mutations::case(options)],
     }

@@ -13,7 +13,7 @@ mod chaos;
 pub mod checks;
 pub mod confine;
 pub mod damage;
-pub mod demo;
+mod dev;
 mod dirs;
 mod doctor;
 mod drills;
@@ -43,6 +43,7 @@ pub mod planted;
 mod properties;
 pub mod random;
 mod retention;
+pub mod round_trip;
 pub mod scratch;
 pub mod secure;
 pub mod size;
@@ -84,8 +85,8 @@ pub enum Group {
     LargeJoin(large_join::Options),
     /// Checks that log directories stay within their limits under writes at full speed.
     Retention,
-    /// Runs a Kafka broker on three Quorate controllers, and kills the active one.
-    Demo(demo::Options),
+    /// Runs `quorate dev --brokers 3` in a terminal, and as a test cluster.
+    Dev(dev::Options),
     /// Checks the memory of three controllers that hold a million partitions.
     Partitions(partitions::Options),
     /// Has Prometheus scrape a quorum, and checks the alert rules and the dashboard.
@@ -122,7 +123,7 @@ impl Group {
             Group::Kubernetes(options) => kubernetes::cases(options),
             Group::LargeJoin(options) => vec![large_join::case(options)],
             Group::Retention => vec![retention::case()],
-            Group::Demo(options) => vec![demo::case(&options)],
+            Group::Dev(options) => vec![dev::case(&options)],
             Group::Partitions(options) => vec![partitions::case(options)],
             Group::Monitoring(options) => monitoring::cases(options),
             Group::Page(options) => vec![page::case(options)],

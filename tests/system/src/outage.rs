@@ -1,6 +1,7 @@
 //! Three real brokers under the load of clients, and the delay that the loss of one causes.
 
 mod brokers;
+mod comeback;
 mod processes;
 mod producer;
 
@@ -8,6 +9,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
 use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -21,6 +23,7 @@ use quorate_testkit::{
 use quorate_wire::message::ElectLeadersRequest;
 
 use self::brokers::{Brokers, Condition, is_balanced, is_in_sync, lacks_victim};
+pub use self::comeback::Comeback;
 use self::processes::{CpuMeter, connection_rank, watch_exit};
 use self::producer::Producer;
 use crate::brokers::requests::create_assigned;
@@ -86,12 +89,24 @@ pub struct ClientOutage {
     pub usual: Duration,
 }
 
+/// The conditions of a [`Site`].
+pub struct Setup {
+    pub size: Size,
+    /// The time between two messages of a producer.
+    pub pause: Duration,
+    /// Whether the brokers share the controllers' disk. Their data is otherwise in memory.
+    pub is_on_disk: bool,
+    /// A replacement for kcat's own librdkafka.
+    pub librdkafka: Option<PathBuf>,
+}
+
 /// Running controllers, brokers and clients.
 pub struct Site {
     pub cluster: KafkaCluster,
     size: Size,
     /// The time between two messages of a producer.
     pause: Duration,
+    is_on_disk: bool,
     /// The topics with messages.
     topics: [String; 2],
     producers: [Producer; 2],
@@ -109,19 +124,20 @@ impl Site {
     pub fn start(
         cluster: ProcessCluster,
         release: &Release,
-        size: Size,
-        pause: Duration,
+        setup: &Setup,
         survivor: &NodeSpec,
         victim: &NodeSpec,
     ) -> Result<Site> {
+        let Setup { size, pause, is_on_disk, .. } = *setup;
         size.reserve_files()?;
         let mut cluster = KafkaCluster::new(release, cluster);
         start_controllers(&mut cluster)?;
         cluster.launch_each(&BROKERS, |cluster, id| {
-            // Real brokers do not share a disk with each other and with the controllers.
-            let data = cluster.dir().join(format!("node-{id}/data"));
-            fs::create_dir_all(&data)?;
-            stdout_of(Command::new("mount").args(["-t", "tmpfs", "tmpfs"]).arg(data))?;
+            if !is_on_disk {
+                let data = cluster.dir().join(format!("node-{id}/data"));
+                fs::create_dir_all(&data)?;
+                stdout_of(Command::new("mount").args(["-t", "tmpfs", "tmpfs"]).arg(data))?;
+            }
             Ok(if id == VICTIM { victim } else { survivor }.clone())
         })?;
         for name in COORDINATORS {
@@ -134,11 +150,18 @@ impl Site {
         wait_for_partitions(&mut cluster, all_partitions(size), "the logs", is_in_sync)?;
         let (dir, brokers) = (cluster.dir(), cluster.bootstrap_servers());
         let producers = [
-            Producer::librdkafka(dir, &brokers, &topics, pause)?,
+            Producer::librdkafka(dir, &brokers, &topics, setup)?,
             Producer::java(release, dir, &brokers, &topics, pause)?,
         ];
-        let mut site =
-            Site { cluster, size, pause, topics, producers, connections: BTreeMap::new() };
+        let mut site = Site {
+            cluster,
+            size,
+            pause,
+            is_on_disk,
+            topics,
+            producers,
+            connections: BTreeMap::new(),
+        };
         for id in SURVIVORS {
             let mut connections = site.new_connections(id)?;
             connections.add(size.connections)?;
@@ -230,15 +253,13 @@ impl Site {
             let first_close = connections.first_close().context("no connection has closed")?;
             let times = || self.producers.iter().flat_map(|it| it.first_acknowledgements(start));
             let (first, last) = times().min().zip(times().max()).context("no acknowledgement")?;
-            let [[librdkafka, ..], [java, consumer, transaction]] =
-                self.producers.each_ref().map(|it| it.longest_waits(start..));
             let [usual, ..] =
                 self.producers[1].longest_waits(start - Duration::from_secs(1)..start);
             clients = Some(ClientOutage {
                 closed: [first_close.min(exit) - start, exit - start],
                 acknowledged: [first - start, last - start],
                 cpu: meter.until(last)?,
-                waits: [librdkafka, java, consumer, transaction],
+                waits: self.longest_waits(start),
                 usual,
             });
         }
@@ -257,8 +278,16 @@ impl Site {
         (0..self.topics.len()).try_for_each(|index| self.read_topic(index))?;
         self.producers.iter().try_for_each(|it| it.ledger.check_stored().context(it.name))?;
         self.cluster.kill_all();
-        stdout_of(Command::new("umount").args(self.cluster.brokers().map(|node| node.data())))?;
+        if !self.is_on_disk {
+            stdout_of(Command::new("umount").args(self.cluster.brokers().map(|node| node.data())))?;
+        }
         Ok(sent)
+    }
+
+    fn longest_waits(&self, since: Instant) -> [Duration; 4] {
+        let [[librdkafka, ..], [java, consumer, transaction]] =
+            self.producers.each_ref().map(|it| it.longest_waits(since..));
+        [librdkafka, java, consumer, transaction]
     }
 
     fn read_topic(&mut self, index: usize) -> Result<()> {

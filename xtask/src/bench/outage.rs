@@ -2,6 +2,7 @@
 
 mod figures;
 mod firewall;
+mod librdkafka;
 mod reads;
 mod scale;
 
@@ -13,10 +14,10 @@ use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum, value_parser};
-use quorate_system_tests::outage::{Fault, Site};
+use quorate_system_tests::outage::{Fault, Setup, Site};
 use quorate_system_tests::random::Random;
 use quorate_system_tests::size::Size;
-use quorate_testkit::{NodeSpec, ProcessCluster, Release, stdout_of};
+use quorate_testkit::{NodeSpec, ProcessCluster, Release};
 
 pub(super) use self::figures::STAGES;
 use super::controller::JVM;
@@ -33,6 +34,9 @@ pub(crate) struct Options {
     /// Give real brokers 12 partitions and 8 idle connections, instead of 3,000 and 4,000.
     #[arg(long)]
     small: bool,
+    /// Keep the brokers' data on disk, use a current librdkafka, and time each killed broker's return.
+    #[arg(long)]
+    disk: bool,
     /// The controllers to measure.
     #[arg(long, value_enum, value_name = "NAMES", value_delimiter = ',')]
     #[arg(default_values = ["quorate", "java"])]
@@ -40,8 +44,9 @@ pub(crate) struct Options {
     /// The rows to measure.
     #[arg(long, value_enum, value_name = "NAMES", value_delimiter = ',')]
     #[arg(default_value = "kill,tuned,heap,both,term,silent,blocked,scale,reads")]
+    #[arg(default_value_if("disk", "true", "kill,term"))]
     rows: Vec<Row>,
-    /// The number of rounds in the rows `kill` and `tuned`.
+    /// The number of rounds in the rows `kill` and `tuned`, and in all with `--disk`.
     #[arg(long, default_value_t = 10, value_parser = value_parser!(u32).range(1..))]
     rounds: u32,
     /// The number of rounds in the other rows that lose a real broker.
@@ -113,6 +118,11 @@ const ROWS: [(&str, Fault); 7] = [
 const CLUSTERS: [&[Row]; 2] =
     [&[Row::Kill, Row::Heap, Row::Both, Row::Term, Row::Silent, Row::Blocked], &[Row::Tuned]];
 
+/// The name of the report with `--disk`.
+pub(super) const ON_DISK: &str = "outage-on-disk";
+/// With the default of 300 s, few returns would meet an election in their first seconds.
+const FREQUENT_ELECTIONS: &str = "leader.imbalance.check.interval.seconds=5";
+
 const TUNED: &str = "replica.fetch.backoff.ms=100\nreplica.fetch.wait.max.ms=100";
 /// The heap of Kafka's start script.
 const HEAP: &str = "-Xms1g -Xmx1g";
@@ -130,6 +140,8 @@ const WARM_UP: Duration = Duration::from_secs(10);
 const CONFINED: &str = "QUORATE_CONFINED_BINARY";
 
 pub(crate) fn run(options: &Options) -> Result<String> {
+    // The confined process cannot download it.
+    let librdkafka = options.disk.then(librdkafka::current).transpose()?;
     let Some(binary) = env::var_os(CONFINED).map(PathBuf::from) else {
         let binary = options.measured.binary("bench outage", options.quick)?;
         let mut command = confine::network_only(&env::current_exe()?);
@@ -142,10 +154,13 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     };
     let earlier = options.merge.iter().map(|it| Earlier::read(it)).collect::<Result<Vec<_>>>()?;
     let size = if options.quick || options.small { Size::SMALL } else { Size::REAL };
-    harness::run("outage", &options.output, |report| {
-        let mut bench = Bench { options, binary, size, messages: 0, failures: Vec::new() };
+    let pause = Duration::from_millis(options.pause_ms);
+    let setup = Setup { size, pause, is_on_disk: options.disk, librdkafka };
+    harness::run(if options.disk { ON_DISK } else { "outage" }, &options.output, |report| {
+        let mut bench = Bench { options, binary, setup, messages: 0, failures: Vec::new() };
         if options.rows.iter().any(|row| *row != Row::Scale) {
-            report.conditions.push(format!("{}, {}", machine::of_kafka(), librdkafka()?));
+            let client = librdkafka::version(bench.setup.librdkafka.as_deref())?;
+            report.conditions.push(format!("{}, {client}", machine::of_kafka()));
         }
         for rows in CLUSTERS {
             bench.measure_rows(report, systems, rows);
@@ -154,9 +169,15 @@ pub(crate) fn run(options: &Options) -> Result<String> {
             let [partitions, connections, messages] =
                 [size.partitions, size.connections, bench.messages].map(|it| number(it as f64));
             let [most, others] = [Row::Kill, Row::Both].map(|it| bench.rounds(System::Quorate, it));
+            let rounds = match most == others {
+                true => most.to_string(),
+                false => format!("{most} for `kill` and `tuned`, otherwise {others}"),
+            };
             report.conditions.push(format!(
-                "{partitions} partitions and {connections} connections per broker. Rounds: {most} \
-                 for `kill` and `tuned`, otherwise {others}; {messages} messages, each read once"
+                "{partitions} partitions and {connections} idle connections per broker, with data \
+                 {}. {} messages a second. Rounds: {rounds}; {messages} messages, each read once",
+                if options.disk { "on disk" } else { "in memory" },
+                2000 / options.pause_ms
             ));
         }
         if systems.contains(&System::Quorate) && options.rows.contains(&Row::Scale) {
@@ -173,7 +194,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
             let fault = ROWS.iter().position(|(name, _)| *name == row[0]);
             (fault.unwrap_or(ROWS.len()), row.contains(&SYSTEMS[System::Java as usize]))
         });
-        figures::judge(report);
+        figures::judge(report, options.disk);
         reads::judge(report);
         ensure!(bench.failures.is_empty(), "{}", bench.failures.join("; "));
         Ok(())
@@ -183,7 +204,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
 struct Bench<'a> {
     options: &'a Options,
     binary: PathBuf,
-    size: Size,
+    setup: Setup,
     /// The number of verified messages.
     messages: usize,
     failures: Vec<String>,
@@ -203,6 +224,7 @@ impl Bench<'_> {
         match row {
             Row::Heap | Row::Blocked if system == System::Java => 0,
             _ if self.options.quick => u32::from(row != Row::Heap),
+            _ if self.options.disk => self.options.rounds,
             Row::Kill | Row::Tuned => self.options.rounds,
             _ => self.options.other_rounds,
         }
@@ -242,7 +264,8 @@ impl Bench<'_> {
         needs_switch: bool,
     ) -> Result<Site> {
         let (release, mut start) = (Release::installed(KAFKA)?, Instant::now());
-        let controller = controller(&release, system, row);
+        let elections = if self.options.disk { FREQUENT_ELECTIONS } else { "" };
+        let controller = controller(&release, system, row).properties(elections);
         let broker = Site::broker(&release).properties(if row == Row::Tuned { TUNED } else { "" });
         let broker = broker.kafka_opts(JVM).kafka_opts(HEAP).kafka_opts(&self.options.broker_opts);
         let victim = broker.clone().kafka_opts(QUICK_START);
@@ -256,8 +279,7 @@ impl Bench<'_> {
             println!("bench outage: starting a cluster in {}", dir.display());
             let builder = ProcessCluster::builder(&self.binary, &dir).release(&release);
             let cluster = builder.controllers(vec![controller.clone(); 3]).format()?;
-            let pause = Duration::from_millis(self.options.pause_ms);
-            Site::start(cluster, &release, self.size, pause, &survivor, &victim)
+            Site::start(cluster, &release, &self.setup, &survivor, &victim)
         })?;
         if row == Row::Blocked {
             firewall::add(&site.cluster)?;
@@ -272,8 +294,12 @@ impl Bench<'_> {
             site.prepare(&victim, has_probes).context(context.clone())?;
             println!("bench outage: ready for round {round} after {:.0?}", start.elapsed());
             let delay = rest + Duration::from_millis(random.below(HEARTBEAT_MS) as u64);
-            let outage = site.lose(ROWS[row as usize].1, delay).context(context)?;
+            let outage = site.lose(ROWS[row as usize].1, delay).context(context.clone())?;
             figures::add(report, system, row, round, &outage);
+            if self.options.disk && row == Row::Kill {
+                let comeback = site.bring_back(&victim).context(context)?;
+                figures::add_return(report, system, round, &comeback);
+            }
             report.save()?;
             (start, rest) = (Instant::now(), REST);
         }
@@ -292,11 +318,4 @@ fn controller(release: &Release, system: System, row: Row) -> NodeSpec {
         }
         _ => NodeSpec::quorate(),
     }
-}
-
-/// Returns the name and version of the library that kcat uses.
-fn librdkafka() -> Result<String> {
-    let text = stdout_of(Command::new("kcat").arg("-V"))?;
-    let version = text.split_once(", librdkafka ").and_then(|(_, rest)| rest.split(' ').next());
-    Ok(format!("librdkafka {}", version.context("kcat -V does not name librdkafka")?))
 }

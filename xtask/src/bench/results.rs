@@ -34,7 +34,14 @@ pub(super) struct Section {
 pub(super) const WHOLE: Section =
     Section { command: "", name: None, omitted: &[], medians: &[], has_ratios: false };
 
-const SECTIONS: [Section; 9] = [
+const SECTIONS: [Section; 10] = [
+    Section {
+        command: "outage --disk --pause-ms 50 --broker-opts=-XX:TieredStopAtLevel=1",
+        name: Some(super::outage::ON_DISK),
+        omitted: &["Probe position, %", "Last ISR change"],
+        medians: &super::outage::STAGES,
+        ..WHOLE
+    },
     Section {
         command: "outage --pause-ms 50 --broker-opts=-XX:TieredStopAtLevel=1",
         omitted: &[

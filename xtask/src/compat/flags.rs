@@ -50,8 +50,14 @@ struct Help {
 
 impl Help {
     fn of(binary: &Path, path: &str) -> Result<Help> {
-        let text =
-            stdout_of(Command::new(binary).env_clear().args(path.split_whitespace()).arg("-h"));
+        // A line break could split a default or a list of values.
+        let text = stdout_of(
+            Command::new(binary)
+                .env_clear()
+                .env("COLUMNS", "10000")
+                .args(path.split_whitespace())
+                .arg("-h"),
+        );
         Ok(Help::parse(&text.with_context(|| format!("quorate{path} -h"))?))
     }
 
@@ -67,7 +73,7 @@ impl Help {
             let entries = entries(body);
             let names = entries.iter().filter_map(|entry| entry.split(' ').next());
             match heading {
-                "Commands" => {
+                _ if heading.to_lowercase().ends_with("commands") => {
                     help.commands.extend(names.filter(|it| *it != "help").map(Into::into))
                 }
                 "Arguments" => (1..).zip(names).for_each(|(n, name)| help.add_argument(n, name)),

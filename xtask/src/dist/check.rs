@@ -9,8 +9,8 @@ use anyhow::{Result, ensure};
 use quorate_testkit::kafka::VERSIONS;
 use quorate_testkit::{NodeSpec, ProcessCluster, Release, TIMEOUT, Tools, run, stdout_of};
 
-use crate::demo::round_trip;
 use crate::licenses;
+use crate::round_trip::round_trip;
 use crate::step::{cargo, root, succeed};
 
 /// Checks the Debian package and the tarball, each with a broker.

@@ -43,10 +43,19 @@ export KAFKA_HOME=$SESSION/kafka PATH=$CARGO_INSTALL_ROOT/bin:$PATH
 cd "$CHECKOUT"
 
 start_dev() {
-    "$@" > "$SESSION/dev.out" &
-    until grep -qs '^leader ' "$SESSION/dev.out"; do kill -0 $!; sleep 0.1; done
+    out=$(mktemp -p "$SESSION")
+    await() { until grep -qs "$1" "$out"; do kill -0 $!; sleep 0.1; done; }
+    mkfifo "$out.keys"
+    "$@" <> "$out.keys" > "$out" &
+    await '^leader '
+    if [[ $* == *--brokers* ]]; then
+        await '^ready '
+        BROKERS=$(sed -n 's/^ready .*=//p' "$out")
+        echo kill > "$out.keys"
+        await 'fenced after'
+    fi
     disown
-    cat "$SESSION/dev.out"
+    cat "$out"
 }
 
 cargo() {
@@ -71,6 +80,7 @@ pub(super) fn run(page: &str, kafka: &Release, substitute: Option<&Path>) -> Res
     fs::create_dir(&tmp)?;
     confine::check(&tmp)?;
     write_kafka_scripts(kafka, &dir.path().join("kafka/bin"))?;
+    std::os::unix::fs::symlink(kafka.libs(), dir.path().join("kafka/libs"))?;
 
     let mut bash = confine::command("bash", &tmp);
     bash.arg("-c").arg(script).stdin(Stdio::null());
@@ -137,9 +147,9 @@ fn check_output(blocks: &[Block], dir: &Path) -> Result<()> {
 }
 
 /// Masks what differs between runs in a field of `quorum describe`: ids, and all numbers but the
-/// count of tolerated failures. The numbers in the leader line of `dev` differ too.
+/// count of tolerated failures. The numbers in the timed lines of `dev` differ too.
 fn shape(line: &str) -> String {
-    if line.starts_with("leader node=") {
+    if line.starts_with("leader node=") || line.contains(": fenced after ") {
         return line.replace(|c: char| c.is_ascii_digit(), "");
     }
     let is_field =

@@ -16,7 +16,9 @@ pub fn format_age(ms: i64) -> String {
     match ms {
         ..10_000 => format!("{ms} ms"),
         10_000..600_000 => format!("{} s", ms / 1000),
-        _ => format!("{} min", ms / 60_000),
+        600_000..7_200_000 => format!("{} min", ms / 60_000),
+        7_200_000..172_800_000 => format!("{:.1} hours", ms as f64 / 3.6e6),
+        _ => format!("{:.1} days", ms as f64 / 86.4e6),
     }
 }
 

@@ -55,7 +55,7 @@ pub(crate) fn facts(health: &ClusterHealth, has_active_broker: bool) -> Vec<Stri
         (&health.stopped, "fenced after an orderly shutdown"),
         (
             &health.unused,
-            "fenced, without replicas. `kafka-cluster.sh unregister` removes a retired broker",
+            "fenced, without replicas. `quorate broker unregister` removes a retired broker",
         ),
     ];
     let states = states.into_iter().filter(|(ids, _)| !ids.is_empty());

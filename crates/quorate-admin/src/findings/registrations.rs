@@ -110,10 +110,10 @@ impl Upgrades {
         let step = if node.is_broker {
             format!(
                 "Start it with a newer release. If it is retired and holds no replicas, run \
-                 `kafka-cluster.sh unregister --id {id}`"
+                 `quorate broker unregister {id}`"
             )
         } else if self.metadata_version >= UNREGISTER_CONTROLLER_SINCE {
-            "Start it with a newer release. If it is retired, unregister it with kafka-cluster.sh"
+            "Start it with a newer release. If it is retired, run `quorate broker unregister`"
                 .to_owned()
         } else {
             format!(

@@ -36,7 +36,7 @@ fn errors_name_the_value() {
         ("[1]", "[]", "t-0 has no replicas"),
         ("[1]", "[1, 1]", "t-0 names broker 1 twice"),
         ("[1]", "[7]", "t-0 names unknown broker 7"),
-        ("900", "-9", "`-9`, expected a writeRate in whole bytes per second, 0 or more"),
+        ("900", "-9", "`-9`, expected a writeRate, size or capacity in whole bytes"),
         ("900", "0.5", "`0.5`, expected a writeRate"),
         ("900", "1e30", "expected a writeRate"),
         ("900", "18446744073709551615", "t-1 has write rate 18446744073709551615 (limit"),

@@ -61,7 +61,7 @@ fn describe(kind: ResourceType, key: &str, owners: &str, reason: Option<String>)
             is_invalid: false,
             message: format!(
                 "{key} is stored for {owners}, but Kafka 4.4 has no such config, so it can be \
-                 deleted but not changed"
+                 deleted but not changed once a broker has Kafka 4"
             ),
             next_step: "delete it with kafka-configs.sh once no broker depends on it",
         };

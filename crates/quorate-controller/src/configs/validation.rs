@@ -7,9 +7,9 @@ use super::node::NodeConfigs;
 use super::resource::{ResourceType, invalid_config};
 use super::values::{Invalid, parse_bool, parse_int, parse_list};
 use super::{catalog, schema};
-use crate::ControllerConfig;
 use crate::error::ApiError;
 use crate::turn::Turn;
+use crate::{ControllerConfig, kafka3};
 
 /// A local retention with this value equals the total retention (KIP-405).
 const SAME_AS_TOTAL: i64 = -2;
@@ -31,6 +31,14 @@ pub(super) fn check_topic_change(
     old: &TopicConfigs<'_>,
     own: &TopicConfigs<'_>,
 ) -> Result<(), ApiError> {
+    let mut own = Cow::Borrowed(own);
+    if kafka3::has_only_kafka_3(turn.latest()) {
+        own.iter()
+            .filter_map(|(name, value)| kafka3::check_config(name, value))
+            .try_for_each(|it| it.map_err(invalid_config))?;
+        own.to_mut().retain(|name, value| kafka3::check_config(name, value).is_none());
+    }
+    let own = &*own;
     let new =
         Merged { config: turn.config, node: NodeConfigs::new(turn.config, turn.latest()), own };
     new.check(old).map_err(invalid_config)?;

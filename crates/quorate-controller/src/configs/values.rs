@@ -22,7 +22,7 @@ pub(crate) enum Kind {
 }
 
 /// The reason why a value is rejected.
-pub(super) struct Invalid {
+pub(crate) struct Invalid {
     /// The value as Kafka prints it. `None` if the reason is the whole message.
     value: Option<String>,
     pub(super) reason: String,
@@ -33,14 +33,14 @@ impl Invalid {
         Invalid { value: Some(value.to_string()), reason: reason.into() }
     }
 
-    pub(super) fn message(self, name: &str) -> String {
+    pub(crate) fn message(self, name: &str) -> String {
         let Invalid { value: Some(value), reason } = self else { return self.reason };
         format!("Invalid value {value} for configuration {name}: {reason}")
     }
 }
 
 impl Kind {
-    pub(super) fn check(self, name: &str, text: &str) -> Result<(), Invalid> {
+    pub(crate) fn check(self, name: &str, text: &str) -> Result<(), Invalid> {
         let not_a_number = |kind| Invalid::new(text, format!("Not a number of type {kind}"));
         let int = || trim(text).parse::<i32>().map_err(|_| not_a_number("INT"));
         match self {

@@ -12,6 +12,7 @@ mod features;
 mod fixtures;
 mod forwarding;
 mod harness;
+mod kafka3;
 mod logs;
 mod placement;
 mod reference;

@@ -203,17 +203,17 @@ fn some_records_do_nothing() {
 }
 
 #[test]
-fn snapshots_keep_the_state_of_an_unfinished_zookeeper_migration() {
+fn snapshots_keep_the_state_of_a_zookeeper_migration() {
     let state = |zk_migration_state| {
         let record = ZkMigrationStateRecord { zk_migration_state, ..Default::default() };
         MetadataRecord::ZkMigrationState(record)
     };
     let mut log = Log::at(21);
-    for unfinished in [2, 1] {
-        log.append([state(unfinished)]);
-        assert_eq!(log.kept(), [state(unfinished)]);
+    for step in [2, 1, 3] {
+        log.append([state(step)]);
+        assert_eq!(log.kept(), [state(step)]);
     }
-    log.append([state(3)]);
+    log.append([state(0)]);
     assert_eq!(log.kept(), []);
 }
 

@@ -58,6 +58,28 @@ pub fn mixed_racks(layout: &Layout) -> Option<String> {
     ))
 }
 
+/// Names the active brokers that are at 85 % of their capacity, or that no replica of another broker
+/// fits into.
+pub fn full_brokers(layout: &Layout) -> Option<String> {
+    let loads = layout.loads();
+    let full = layout.brokers.iter().filter(|broker| {
+        let capacity = broker.capacity.filter(|_| broker.state == BrokerState::Active);
+        capacity.is_some_and(|all| {
+            let free =
+                ((u128::from(all) * 85 / 100) as u64).saturating_sub(loads[&broker.id].bytes);
+            let others = layout
+                .partitions
+                .iter()
+                .filter(|it| it.size > 0 && !it.replicas.contains(&broker.id));
+            free == 0 || (others.clone().all(|it| it.size > free) && others.count() > 0)
+        })
+    });
+    with_names(
+        "these brokers are full, because another replica would exceed 85 % of their capacity",
+        full.map(|it| it.id.to_string()).collect(),
+    )
+}
+
 /// Warns of what a plan cannot repair, and of what it makes worse.
 pub fn warnings(
     layout: &Layout,
@@ -90,6 +112,7 @@ pub fn warnings(
                 < active.len()
     });
     let warnings = [
+        full_brokers(&result),
         with_names("partitions with only dead replicas cannot move", unavailable.collect()),
         with_names("replicas in failed directories have no other broker to go to", lost.collect()),
         with_names(

@@ -51,12 +51,13 @@ impl ClientConfig {
         connector.map_err(|error| properties.security_error(&error))
     }
 
-    /// Returns the bootstrap servers and static voters of a node's file, without duplicates.
+    /// Returns the bootstrap servers and static voters of a node's file, without duplicates, or else
+    /// a client's `bootstrap.controllers`.
     pub fn controllers(&self) -> Result<Vec<Endpoint>, Error> {
         let (mut all, mut seen) = (quorum::bootstrap_servers(&self.0)?, HashSet::new());
         all.extend(quorum::static_voters(&self.0)?.into_iter().map(|(_, endpoint)| endpoint));
         all.retain(|endpoint| seen.insert(endpoint.to_string()));
-        Ok(all)
+        if all.is_empty() { quorum::addresses(&self.0, "bootstrap.controllers") } else { Ok(all) }
     }
 
     /// See [`client_kerberos_environment`].

@@ -1,4 +1,4 @@
-//! The classification of every configuration key of Kafka 4.0 to 4.4, and of Quorate's own keys.
+//! The classification of every configuration key of Kafka 3.9 to 4.4, and of Quorate's own keys.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -89,8 +89,16 @@ pub fn is_known(key: &str) -> bool {
 ///
 /// This covers Kafka's keys of type `password` under any prefix, and similar names.
 pub fn is_secret(key: &str) -> bool {
-    const WORDS: [&str; 7] =
-        ["password", "passphrase", "secret", "jaas", "keystore.key", "certificate", "credential"];
+    const WORDS: [&str; 8] = [
+        "password",
+        "passphrase",
+        "secret",
+        "jaas",
+        "keystore.key",
+        "master.key",
+        "certificate",
+        "credential",
+    ];
     let key = key.to_ascii_lowercase();
     WORDS.iter().any(|word| key.contains(word))
 }

@@ -12,7 +12,7 @@ use crate::Error;
 
 const POOL: &str = "quorate.voters.pool";
 const COUNT: &str = "quorate.voters.count";
-const DELAY: &str = "quorate.voters.replace.after.ms";
+pub(super) const DELAY: &str = "quorate.voters.replace.after.ms";
 const ZONES: &str = "quorate.voters.zones";
 const LEADER_ZONE: &str = "quorate.voters.leader.zone";
 pub(super) const KEYS: [&str; 5] = [POOL, COUNT, DELAY, ZONES, LEADER_ZONE];

@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use quorate_controller::units;
 use quorate_storage::properties;
 
 use super::providers::Providers;
@@ -181,13 +182,14 @@ impl Properties {
         N: FromStr + PartialOrd + Display,
     {
         let Some(value) = self.text(key)? else { return Ok(None) };
+        let value = units::bare(key, value);
         let problem = match value.parse::<N>() {
             Ok(number) if range.contains(&number) => return Ok(Some(number)),
             _ if value.parse::<i128>().is_ok() => "is out of range",
             _ => "is not an integer",
         };
         let next = format!("use an integer from {} to {}", range.start(), range.end());
-        Err(self.bad(key, problem).next(next))
+        Err(self.bad(key, problem).next(next + units::hint(key)))
     }
 
     /// Returns an integer in a range, or the default in `keys.txt`.

@@ -60,14 +60,18 @@ pub(crate) fn voter_set(voters: &[(NodeId, Endpoint)], listener: &ListenerName) 
 
 /// Reads the addresses at which to look for the quorum.
 pub(crate) fn bootstrap_servers(properties: &Properties) -> Result<Vec<Endpoint>, Error> {
-    properties.check_resolved(BOOTSTRAP)?;
+    addresses(properties, BOOTSTRAP)
+}
+
+pub(super) fn addresses(properties: &Properties, key: &str) -> Result<Vec<Endpoint>, Error> {
+    properties.check_resolved(key)?;
     properties
-        .list(BOOTSTRAP)
+        .list(key)
         .into_iter()
         .map(|entry| match split_host_port(entry) {
             Some((host, port)) if !host.is_empty() && port > 0 => Ok(Endpoint::new(host, port)),
             _ => Err(properties
-                .bad(BOOTSTRAP, format!("has the entry {entry}, which is not HOST:PORT"))
+                .bad(key, format!("has the entry {entry}, which is not HOST:PORT"))
                 .next("for example controller1.example.com:9093")),
         })
         .collect()

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use quorate_controller::units::Unit;
 use quorate_core::ListenerName;
 use quorate_security::JvmOptions;
 
@@ -216,6 +217,22 @@ fn is_printable(key: &str, value: &Value) -> bool {
     key.len() <= 120 && (keys::is_known(key) || (is_plain && key.contains('.') && has_value))
 }
 
+/// Warns of delays that an ordinary restart outlasts. They were probably meant as seconds.
+fn short_delays(properties: &Properties) -> impl Iterator<Item = String> {
+    let delays = [
+        ("quorate.broker.heal.after.ms", 300_000, "move all replicas off a broker", "1h"),
+        (pool::DELAY, 120_000, "replace a voter", "5m"),
+    ];
+    delays.into_iter().filter_map(|(key, least, effect, usual)| {
+        let text = properties.get(key).filter(|_| !properties.is_secret(key))?;
+        let ms = Unit::Milliseconds.parse(text).filter(|ms| (1..least).contains(ms))?;
+        Some(format!(
+            "{key} is only {} s, so an ordinary restart can {effect}; use a value such as {usual}",
+            ms as f64 / 1e3
+        ))
+    })
+}
+
 /// Returns warnings about lines that probably do not have the intended effect.
 pub(super) fn warnings(properties: &Properties, listeners: &[ListenerName]) -> Vec<String> {
     let mut warnings = Vec::new();
@@ -251,6 +268,7 @@ pub(super) fn warnings(properties: &Properties, listeners: &[ListenerName]) -> V
             warnings.push(format!("{name} is ignored: Quorate loads no Java classes; {effect}"));
         }
     }
+    warnings.extend(short_delays(properties));
     warnings.extend(exporters::warnings(properties));
     warnings.extend(properties.providers.warnings());
     for key in directories::KEYS {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_controller::ControllerConfig;
+use quorate_controller::{ControllerConfig, units};
 use quorate_core::ListenerName;
 use quorate_wire::message::{DescribedSetting, SharedSettings};
 use sha2::{Digest, Sha256};
@@ -141,7 +141,7 @@ fn default(key: &str) -> &'static str {
 
 /// Removes the differences of spelling: spacing, case, and the order of a set.
 fn normalize(key: &str, text: &str) -> String {
-    let text = trim(text);
+    let text = &*units::bare(key, trim(text));
     let sorted = |items: Vec<&str>| Vec::from_iter(BTreeSet::from_iter(items)).join("\n");
     match key {
         _ if keys::is_secret(key) => text.to_owned(),

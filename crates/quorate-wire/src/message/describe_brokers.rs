@@ -83,6 +83,10 @@ pub struct DescribedBroker {
     #[doc(hidden)]
     #[wire(tag = 3, default = -1)]
     pub replicas: i32,
+    /// Its `broker.rack`, or empty. Absent up to 0.1.3.
+    #[doc(hidden)]
+    #[wire(tag = 4)]
+    pub rack: String,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,

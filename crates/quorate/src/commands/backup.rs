@@ -41,10 +41,8 @@ For a program that embeds the library, the file has its latest snapshot and the 
 Exit codes: 0 success; 1 no backup was written, or the file is not a valid backup."
 )]
 pub(crate) struct Args {
-    /// The controllers through which to find the leader
-    /// [default: from a node's file in --command-config, or $QUORATE_BOOTSTRAP_CONTROLLER]
-    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
-    bootstrap_controller: Vec<String>,
+    #[command(flatten)]
+    controllers: client::Controllers,
     /// The file to create, or - for stdout.
     #[arg(short, long, value_name = "FILE", required_unless_present = "verify")]
     output: Option<PathBuf>,
@@ -53,15 +51,14 @@ pub(crate) struct Args {
     force: bool,
     /// Check the checksum and every record of a backup, and describe it. Needs no quorum.
     #[arg(long, value_name = "FILE")]
-    #[arg(conflicts_with_all = ["bootstrap_controller", "output", "force"])]
+    #[arg(conflicts_with_all = ["bootstrap_controller", "bootstrap_server", "output", "force"])]
     verify: Option<PathBuf>,
-    #[command(flatten)]
-    security: client::Security,
     /// Print one JSON object.
     #[arg(long)]
     json: bool,
-    /// How long to wait for a leader, and to retry after a failover, in seconds.
+    /// How long to wait for a leader, and to retry after a failover, such as 30 or 5m.
     #[arg(long, value_name = "SECONDS", default_value_t = 30)]
+    #[arg(value_parser = crate::units::seconds(0..=u16::MAX))]
     timeout: u16,
 }
 
@@ -173,8 +170,7 @@ fn report(
 }
 
 fn connect(args: &Args) -> Result<(Admin, Duration), Failure> {
-    let (controllers, security) = (&args.bootstrap_controller[..], &args.security);
-    let admin = client::admin(client::Bootstrap { controllers, security }, args.timeout.into())?;
+    let admin = client::admin(args.controllers.bootstrap(), args.timeout.into())?;
     Ok((admin, Duration::from_secs(args.timeout.into())))
 }
 

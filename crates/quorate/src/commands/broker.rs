@@ -1,6 +1,7 @@
 //! `quorate broker`: lists, demotes and promotes brokers.
 
 mod can_stop;
+mod unregister;
 
 use std::io::Write;
 
@@ -28,7 +29,7 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Shows the state, leaderships and latest early fencing of each broker.
+    /// Shows the state, rack, replicas, leaderships and latest early fencing of each broker.
     #[command(after_help = "\
 Example:
   quorate broker list --bootstrap-controller c1:9093
@@ -70,13 +71,14 @@ stderr).")]
     Drain(tasks::Drain),
     /// Lets a drained broker get replicas again. `quorate rebalance` then fills it.
     Undrain(Change),
+    Unregister(unregister::Args),
 }
 
 #[derive(Debug, clap::Args)]
 struct Change {
-    /// The node id of the broker.
-    #[arg(value_parser = clap::value_parser!(i32).range(0..))]
-    id: i32,
+    /// The node ids of the brokers. With --json, each gets one line.
+    #[arg(required = true, value_name = "ID", value_delimiter = ',', value_parser = clap::value_parser!(i32).range(0..))]
+    ids: Vec<i32>,
     #[command(flatten)]
     flags: Flags,
 }
@@ -86,32 +88,50 @@ struct Flags {
     /// Print one JSON object instead of text.
     #[arg(long)]
     json: bool,
-    /// How long to wait for a leader and for the result, in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(0..=3600))]
+    /// How long to wait for a leader and for the result, such as 30 or 5m.
+    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = crate::units::seconds::<u64>(0..=3600))]
     timeout: u64,
 }
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let admin = |flags: &Flags| client::admin(args.controllers.bootstrap()?, flags.timeout);
+    let admin = |flags: &Flags| client::admin(args.controllers.bootstrap(), flags.timeout);
     match &args.command {
         Command::List(flags) => list(&admin(flags)?, flags.json, out),
         Command::CanStop(flags) => can_stop::run(&args.controllers, flags, out),
         Command::Drain(drain) => drain.run(&args.controllers, out),
-        Command::Undrain(Change { id, flags }) => {
-            tasks::undrain(&admin(flags)?, *id, flags.json, out)
+        Command::Undrain(change) => change.for_each(&admin(&change.flags)?, tasks::undrain, out),
+        Command::Demote(change) => {
+            change.for_each(&admin(&change.flags)?, demote, out)?;
+            if change.ids.len() > 1 {
+                note(
+                    "before you stop several brokers at once, pass them all to `quorate broker can-stop`",
+                );
+            }
+            Ok(())
         }
-        Command::Demote(change) => demote(&admin(&change.flags)?, change, out),
-        Command::Promote(change) => promote(&admin(&change.flags)?, change, out),
+        Command::Promote(change) => change.for_each(&admin(&change.flags)?, promote, out),
+        Command::Unregister(args) => unregister::run(&admin(&args.change.flags)?, args, out),
     }
 }
 
-fn demote(admin: &Admin, change: &Change, out: &mut dyn Write) -> Result<(), Failure> {
-    let id = change.id;
+impl Change {
+    /// Changes one broker after the other, until one fails.
+    fn for_each(
+        &self,
+        admin: &Admin,
+        change: impl Fn(&Admin, i32, bool, &mut dyn Write) -> Result<(), Failure>,
+        out: &mut dyn Write,
+    ) -> Result<(), Failure> {
+        self.ids.iter().try_for_each(|&id| change(admin, id, self.flags.json, out))
+    }
+}
+
+fn demote(admin: &Admin, id: i32, is_json: bool, out: &mut dyn Write) -> Result<(), Failure> {
     let Demotion { changed, leaderships_before, leaderships, critical, warnings, .. } =
         block_on(admin.demote(id))?;
     warn(&warnings);
     let moved = leaderships_before.saturating_sub(leaderships).max(0);
-    if change.flags.json {
+    if is_json {
         let object = json!({
             "brokerId": id,
             "changed": changed,
@@ -146,11 +166,10 @@ fn demote(admin: &Admin, change: &Change, out: &mut dyn Write) -> Result<(), Fai
     say(out, &risk)
 }
 
-fn promote(admin: &Admin, change: &Change, out: &mut dyn Write) -> Result<(), Failure> {
-    let id = change.id;
+fn promote(admin: &Admin, id: i32, is_json: bool, out: &mut dyn Write) -> Result<(), Failure> {
     let Promotion { changed, auto_rebalance, warnings, .. } = block_on(admin.promote(id))?;
     warn(&warnings);
-    if change.flags.json {
+    if is_json {
         let object = json!({
             "brokerId": id,
             "changed": changed,
@@ -203,6 +222,7 @@ fn list(admin: &Admin, is_json: bool, out: &mut dyn Write) -> Result<(), Failure
         "Critical",
         "Draining",
         "Replicas",
+        "Rack",
     ];
     let yes_or_no = |is_set| if is_set { "yes" } else { "no" }.to_owned();
     let mut rows = vec![header.map(str::to_owned)];
@@ -220,6 +240,7 @@ fn list(admin: &Admin, is_json: bool, out: &mut dyn Write) -> Result<(), Failure
             broker.critical.as_ref().map_or("-".to_owned(), |it| it.count.to_string()),
             yes_or_no(broker.is_draining),
             if broker.replicas < 0 { "-".to_owned() } else { broker.replicas.to_string() },
+            if broker.rack.is_empty() { "-".to_owned() } else { broker.rack.clone() },
         ]
     }));
     table(&rows, out)
@@ -251,6 +272,7 @@ pub(super) fn as_json(broker: &DescribedBroker) -> Value {
         "id": broker.broker_id,
         "state": state(broker),
         "demoted": broker.is_demoted,
+        "rack": Some(&broker.rack).filter(|it| !it.is_empty()),
         "draining": broker.is_draining,
         "replicas": u32::try_from(broker.replicas).ok(),
         "leaderships": broker.leaderships,

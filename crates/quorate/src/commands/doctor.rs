@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::broker;
 use super::quorum::findings;
-use crate::client::{self, Bootstrap, Security};
+use crate::client;
 use crate::failure::{Failure, fail_silently_if};
 use crate::progress::printer;
 use crate::terminal::{note, say};
@@ -34,12 +34,8 @@ Examples:
 Exit codes: 0 no problem was found; 1 there is an alarm or a warning, the logs could not be
 compared, or the arguments are invalid.")]
 pub(crate) struct Args {
-    /// The addresses of the controllers. List all of them, because any one may be down
-    /// [default: from a node's file in --command-config, or $QUORATE_BOOTSTRAP_CONTROLLER]
-    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
-    bootstrap_controller: Vec<String>,
     #[command(flatten)]
-    security: Security,
+    controllers: client::Controllers,
     /// Also compare the committed records of the Quorate nodes, and name the first offset that
     /// differs. Each node reads its whole log.
     #[arg(long)]
@@ -47,14 +43,13 @@ pub(crate) struct Args {
     /// Print one JSON object.
     #[arg(long)]
     json: bool,
-    /// How long to wait for a problem to pass, such as an election, in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(0..=3600))]
+    /// How long to wait for a problem to pass, such as an election, such as 30 or 5m.
+    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = crate::units::seconds::<u64>(0..=3600))]
     timeout: u64,
 }
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let bootstrap = Bootstrap { controllers: &args.bootstrap_controller, security: &args.security };
-    let admin = client::admin(bootstrap, args.timeout)?;
+    let admin = client::admin(args.controllers.bootstrap(), args.timeout)?;
     let mut diagnosis = block_on(async { Ok(admin.diagnose().await) })?;
     match upgrade_obstacles(&admin, &diagnosis, Duration::from_secs(args.timeout)) {
         Ok(found) => diagnosis.causes.extend(found),

@@ -40,7 +40,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     source: Source,
     #[command(flatten)]
-    security: client::Security,
+    controllers: client::Controllers,
     /// Show all sections, including partitions.
     #[arg(long, conflicts_with = "sections")]
     all: bool,
@@ -49,21 +49,24 @@ pub(crate) struct Args {
     topic: Option<String>,
     #[command(flatten)]
     filter: PartitionFilter,
+    #[command(flatten)]
+    flags: Flags,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Flags {
     /// Print one JSON object with `endOffset`, `epoch` and an array for each section.
     #[arg(long)]
     json: bool,
-    /// How long to wait for a leader, in seconds.
+    /// How long to wait for a leader, such as 30 or 5m.
     #[arg(long, value_name = "SECONDS", default_value_t = 10)]
+    #[arg(value_parser = crate::units::seconds(0..=u16::MAX))]
     timeout: u16,
 }
 
 #[derive(Debug, clap::Args)]
-#[group(multiple = false)]
+#[group(multiple = false, conflicts_with_all = ["bootstrap_controller", "bootstrap_server"])]
 struct Source {
-    /// Read from the leader of a running quorum, found through these controllers
-    /// [default: from a node's file in --command-config, or $QUORATE_BOOTSTRAP_CONTROLLER]
-    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
-    bootstrap_controller: Vec<String>,
     /// Read the metadata log directory of a controller or broker, which may be running.
     #[arg(short, long, value_name = "DIR")]
     directory: Option<PathBuf>,
@@ -76,15 +79,11 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let replay = match &args.source {
         Source { directory: Some(dir), .. } => replay::files::directory(&RealFs, dir, &printer())?,
         Source { snapshot: Some(file), .. } => replay::files::snapshot(&RealFs, file, &printer())?,
-        Source { bootstrap_controller: controllers, .. } => {
-            let bootstrap = client::Bootstrap { controllers, security: &args.security };
-            if bootstrap.is_unset() {
-                return Err(Failure::new("a source of metadata is required")
-                    .next("pass --bootstrap-controller, --directory or --snapshot"));
-            }
-            let admin = client::admin(bootstrap, args.timeout.into())?;
-            replay::quorum::read(&admin, Duration::from_secs(args.timeout.into()), &printer())?
+        _ if args.controllers.bootstrap().is_unset() => {
+            return Err(Failure::new("a source of metadata is required")
+                .next("pass --bootstrap-controller, --directory or --snapshot"));
         }
+        _ => args.flags.read(&args.controllers)?,
     };
     let view = View::new(&replay, args.topic.as_deref(), args.filter)?;
     let mut sections = Section::value_variants().to_vec();
@@ -96,11 +95,45 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
         Section::Partitions => args.topic.is_some(),
         _ => args.topic.is_none(),
     });
-    let mut out = BufWriter::new(out);
-    let print = if args.json { print_json } else { print_tables };
-    print(&view, &sections, &mut out)
-        .and_then(|()| out.flush())
-        .map_err(|error| Failure::new(format!("cannot write to stdout: {error}")))
+    args.flags.print(&view, &sections, out)
+}
+
+impl Flags {
+    /// Lists all topics, or describes one.
+    pub(super) fn topics(
+        &self,
+        controllers: &client::Controllers,
+        topic: Option<&str>,
+        out: &mut dyn Write,
+    ) -> Result<(), Failure> {
+        let sections: &[_] = match topic {
+            Some(_) => &[Section::Topics, Section::Partitions, Section::Configs],
+            None => &[Section::Topics],
+        };
+        self.print(
+            &View::new(&self.read(controllers)?, topic, PartitionFilter::default())?,
+            sections,
+            out,
+        )
+    }
+
+    fn read(&self, controllers: &client::Controllers) -> Result<replay::Replay, Failure> {
+        let admin = client::admin(controllers.bootstrap(), self.timeout.into())?;
+        Ok(replay::quorum::read(&admin, Duration::from_secs(self.timeout.into()), &printer())?)
+    }
+
+    fn print(
+        &self,
+        view: &View<'_>,
+        sections: &[Section],
+        out: &mut dyn Write,
+    ) -> Result<(), Failure> {
+        let mut out = BufWriter::new(out);
+        let print = if self.json { print_json } else { print_tables };
+        print(view, sections, &mut out)
+            .and_then(|()| out.flush())
+            .map_err(|error| Failure::new(format!("cannot write to stdout: {error}")))
+    }
 }
 
 /// Writes row by row, because there may be millions of partitions.

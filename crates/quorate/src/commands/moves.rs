@@ -25,8 +25,6 @@ Examples:
   quorate moves --bootstrap-controller c1:9093
   quorate moves rate 100MiB --bootstrap-controller c1:9093
 
-Without a subcommand, it shows the progress of the plan, and why moves wait.
-
 Exit codes: 0 success; 1 the command failed, or with --wait, the plan is paused or has ended
 without all its moves.")]
 pub(crate) struct Args {
@@ -41,21 +39,23 @@ pub(crate) struct Args {
 // The flags of all commands of this module.
 #[derive(Debug, clap::Args)]
 struct Flags {
-    #[command(flatten)]
-    brokers: sizes::Brokers,
     /// Follow the plan until it ends. Interrupting the command does not stop the plan.
     #[arg(long, global = true)]
     wait: bool,
     /// Print one JSON object instead of text.
     #[arg(long, global = true)]
     json: bool,
-    /// How long to wait for a leader, in seconds.
+    /// How long to wait for a leader, such as 30 or 5m.
     #[arg(long, global = true, value_name = "SECONDS", default_value_t = 60)]
+    #[arg(value_parser = crate::units::seconds(0..=u16::MAX))]
     timeout: u16,
 }
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
+    /// Shows the progress of the plan, and why moves wait. This is the default.
+    #[command(aliases = ["list", "show"])]
+    Status,
     /// Starts no further moves. The running ones finish.
     Pause,
     /// Continues a paused or expired plan.
@@ -65,15 +65,19 @@ enum Command {
     /// Changes the rate of the plan.
     Rate {
         /// Bytes per second for each receiving broker, such as 52428800 or 50MiB.
-        #[arg(value_parser = parse_rate)]
+        #[arg(value_parser = crate::units::rate)]
         bytes: u64,
     },
 }
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let mut cluster = Cluster::connect(&args.controllers, args.flags.timeout)?;
+    if cluster.brokers.are_given() {
+        let metadata = cluster.metadata()?;
+        cluster.brokers.check_same_cluster(&metadata)?;
+    }
     let change = match args.command {
-        None => None,
+        None | Some(Command::Status) => None,
         Some(Command::Cancel) => return status::print_end(cluster.cancel()?, args.flags.json, out),
         Some(Command::Pause) => Some(State::Paused.record()),
         Some(Command::Resume) => Some(State::running(now_ms()).record()),
@@ -103,22 +107,4 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
 
 fn now_ms() -> i64 {
     std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(i64::MAX)
-}
-
-fn parse_rate(text: &str) -> Result<u64, String> {
-    let units = [
-        ("KiB", 1 << 10),
-        ("MiB", 1 << 20),
-        ("GiB", 1 << 30),
-        ("KB", 1000),
-        ("MB", 1_000_000),
-        ("GB", 1_000_000_000),
-        ("", 1),
-    ];
-    let rate = units.iter().find_map(|(name, unit)| {
-        text.strip_suffix(name)?.trim().parse::<u64>().ok()?.checked_mul(*unit)
-    });
-    rate.filter(|rate| (1 << 10..=1 << 40).contains(rate)).ok_or_else(|| {
-        "expected bytes per second from 1KiB to 1024GiB, such as 52428800 or 50MiB".to_owned()
-    })
 }

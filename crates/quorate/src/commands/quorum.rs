@@ -32,6 +32,7 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
+    #[command(visible_alias = "status")]
     Describe(describe::Args),
     Add(add::Args),
     Remove(remove::Args),
@@ -41,7 +42,7 @@ enum Command {
 }
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let bootstrap = args.controllers.bootstrap()?;
+    let bootstrap = args.controllers.bootstrap();
     match &args.command {
         Command::Describe(args) => describe::run(args, bootstrap, out),
         Command::Add(args) => add::run(args, bootstrap, out),

@@ -63,7 +63,7 @@ pub(crate) struct Args {
     /// Example: --workload inflight=64,size=256,seconds=3,warmup=1
     #[arg(long, value_name = "SPEC", help_heading = "Testing", verbatim_doc_comment)]
     workload: Option<Workload>,
-    /// Exit when this process exits; for `quorate dev`.
+    /// Exit when this process exits.
     #[arg(long, value_name = "PID", hide = true)]
     die_with_parent: Option<i32>,
     /// Keep the broker and partition counts in this file; for `quorate dev`.
@@ -176,7 +176,7 @@ fn internal(message: String) -> Failure {
 }
 
 /// Has the kernel kill this process when its parent is gone; at once if it is gone already.
-fn die_with(parent: i32) -> Result<(), Failure> {
+pub(super) fn die_with(parent: i32) -> Result<(), Failure> {
     use rustix::process::{Signal, getppid, set_parent_process_death_signal};
     set_parent_process_death_signal(Some(Signal::KILL))
         .map_err(|error| internal(format!("cannot set the parent death signal: {error}")))?;

@@ -67,12 +67,12 @@ fn a_demotion_moves_what_can_move_and_a_promotion_returns_it() {
     assert_eq!(printed("demote 11"), format!("broker 11 is already demoted\n{stays}"));
     assert_eq!(
         printed("list"),
-        "Id  State   Demoted  Leaderships  Probed  LastEarlyFencing  Critical  Draining  Replicas\n\
-         11  active  yes      1            no      -                 1         no        4\n\
-         12  active  no       3            no      -                 0         no        3\n"
+        "Id  State   Demoted  Leaderships  Probed  LastEarlyFencing  Critical  Draining  Replicas  Rack\n\
+         11  active  yes      1            no      -                 1         no        4         -\n\
+         12  active  no       3            no      -                 0         no        3         -\n"
     );
     let expected = json!({
-        "id": 11, "replicas": 4, "state": "active", "demoted": true, "leaderships": 1, "movableLeaderships": 0,
+        "id": 11, "replicas": 4, "rack": null, "state": "active", "demoted": true, "leaderships": 1, "movableLeaderships": 0,
         "probed": false, "earlyFencing": null, "criticalPartitions": 1, "draining": false,
     });
     assert_eq!(object(&cluster, "list")["brokers"][0], expected);
@@ -363,4 +363,51 @@ fn partitions_below_their_minimum_are_a_finding_and_a_metric() {
         crate::exporters::scrape(port)
             .contains("\nquorate_controller_under_min_isr_partitions 2001")
     });
+}
+
+#[test]
+fn only_a_stopped_and_empty_broker_is_unregistered_without_force() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, [_first, mut second]) = one_voter(&dir, "");
+    let address = ("127.0.0.1", quorate_testkit::free_port().unwrap());
+    let mut empty = FakeBroker::start_at(&cluster, 13, address, Some("east")).unwrap();
+    let refused = |ids: &str| refusal(&broker(&cluster, &format!("unregister {ids}")));
+    assert!(refused("13").contains("broker 13 is running"));
+    for it in [&mut second, &mut empty] {
+        it.leave(false).unwrap();
+    }
+    assert!(refused("13 12").contains("broker 12 still has 3 replicas"));
+    assert!(refused("13,99 --force").contains("broker 99 is not registered"));
+    assert_eq!(object(&cluster, "list")["brokers"][2]["rack"], "east");
+    assert_eq!(success(&broker(&cluster, "unregister 13")), "unregistered broker 13\n");
+    assert_eq!(object(&cluster, "unregister 12 --force")["brokerId"], 12);
+    assert_eq!(object(&cluster, "list")["brokers"].as_array().unwrap().len(), 1);
+}
+
+#[test]
+fn guessed_verbs_work_with_the_controllers_of_a_client_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, _brokers) = one_voter(&dir, "");
+    let file = dir.path().join("client.properties").display().to_string();
+    std::fs::write(&file, format!("bootstrap.controllers={}", cluster.bootstrap())).unwrap();
+    let run = |line: &str| {
+        quorate(line.split(' ').chain(["--command-config", &file, "--timeout", "30s"]))
+    };
+    for (line, expected) in [
+        ("status", "No problems"),
+        ("quorum status", "LeaderId"),
+        ("topic list", "alone"),
+        ("topics describe shared", "12,11"),
+        ("moves status", "no plan"),
+        ("broker demote 11 12", "demoted broker 12"),
+        ("broker promote 11,12", "promoted broker 12"),
+        ("broker undrain 11 12 --json", "{\"brokerId\":11}\n{\"brokerId\":12}\n"),
+    ] {
+        let printed = success(&run(line));
+        assert!(printed.contains(expected), "{line}: {printed}");
+    }
+    // The default must not stand in for the cluster that the command line names.
+    let absent = format!("--bootstrap-server 127.0.0.1:{}", quorate_testkit::free_port().unwrap());
+    assert!(refusal(&run(&format!("broker demote 11 {absent}"))).contains("through a broker"));
+    success(&run(&format!("moves cancel {absent}")));
 }

@@ -35,3 +35,20 @@ fn nested_commands_have_man_pages() {
     assert!(page.contains(r"bootstrap\-controller"), "{page}");
     assert_eq!(quorate(["generate", "man", "/dev/null/man"]).status.code(), Some(1));
 }
+
+#[test]
+fn no_help_page_is_wider_than_the_terminal() {
+    let reference = include_str!("../../../../docs/reference/cli.md");
+    let commands = Vec::from_iter(reference.lines().filter_map(|it| it.strip_prefix("## quorate")));
+    assert!(commands.len() > 50);
+    let mut wide = Vec::new();
+    for (columns, flag) in [(60, "--help"), (80, "--help"), (80, "-h")] {
+        for name in &commands {
+            let mut command = Command::new(BINARY);
+            command.env("COLUMNS", columns.to_string()).args(name.split_whitespace()).arg(flag);
+            let page = stdout_of(&mut command).unwrap();
+            wide.extend(page.lines().filter(|it| it.chars().count() > columns).map(str::to_owned));
+        }
+    }
+    assert_eq!(wide, [""; 0]);
+}

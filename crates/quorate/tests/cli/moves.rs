@@ -150,3 +150,45 @@ fn mixed_racks_need_an_override_and_an_unreadable_client_file_is_only_a_note() {
     wait_until("a note", || success(&run("moves")).contains("/nonexistent/client"));
     assert!(success(&run("doctor")).contains("were not checked for moves"));
 }
+
+#[test]
+fn layouts_and_rates_are_read_as_people_write_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let run = |second_broker: &str, flags: &str| {
+        let partitions = [0, 1].map(|it| format!(r#"{{"topic": "t", "partition": {it}, "replicas": [1], "log_dirs": ["any"], "size": 4e12}}"#));
+        let layout = format!(
+            r#"{{"version": 1, "partitions": [{}],
+            "brokers": [{{"id": 1, "state": "active"}}, {{"id": 2, "state": "active", {second_broker}}}]}}"#,
+            partitions.join(",")
+        );
+        fs::write(dir.path().join("layout"), layout).unwrap();
+        let mut command = std::process::Command::new(BINARY);
+        command.current_dir(&dir).args(["rebalance", "--layout", "layout", "--dry-run"]);
+        quorate_testkit::run(command.args(flags.split_whitespace()), TIMEOUT).unwrap()
+    };
+    let large = r#""capacity": 1e13"#;
+    for (rate, expected) in [
+        ("10MiB", "3.6 TiB to copy: about 4.4 days"),
+        ("50M", "22.2 hours"),
+        ("50mb", "22.2 hours"),
+        ("50Mi", "at 50.0 MiB/s"),
+        ("50MiB/s", "at 50.0 MiB/s"),
+        ("1.5GiB", "41 min at 1.5 GiB/s"),
+    ] {
+        let printed = success(&run(large, &format!("--rate {rate}")));
+        assert!(printed.contains(expected), "{printed}");
+    }
+    for flags in ["--output -", "--output - --json"] {
+        let output = run(large, flags);
+        let plan: Value = serde_json::from_str(&success(&output)).unwrap();
+        assert_eq!(plan["partitions"][0]["replicas"], json!([2]));
+        assert!(text(&output.stderr).contains("imbalance") && !dir.path().join("-").exists());
+    }
+    let output = run(r#""capacity": 1000"#, "");
+    assert!(success(&output).contains("full brokers") && text(&output.stderr).contains("are full"));
+    let rack = |length| format!(r#""rack": "{}""#, "x".repeat(length));
+    success(&run(&rack(32_767), ""));
+    for length in [32_768, 70_000] {
+        assert!(refusal(&run(&rack(length), "")).contains("the rack of broker 2"));
+    }
+}

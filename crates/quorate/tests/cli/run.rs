@@ -281,3 +281,25 @@ fn dev_runs_spares_and_its_directory_keeps_them() {
         assert_eq!(dev.end(End::Terminate).unwrap().code(), Some(0));
     }
 }
+
+#[test]
+fn dev_says_how_to_get_kafka_and_java() {
+    let dir = tempfile::tempdir().unwrap();
+    let (home, data) = (dir.path().to_str().unwrap(), dir.path().join("data"));
+    let said = |kafka: &str| {
+        let mut dev = Command::new(BINARY);
+        dev.args(["dev", "--brokers", "3", "--dir"])
+            .arg(&data)
+            .env("KAFKA_HOME", kafka)
+            .env("JAVA_HOME", home);
+        crate::support::refusal(&quorate_testkit::run(&mut dev, TIMEOUT).unwrap())
+    };
+    assert!(said("").contains("is not set") && said(home).contains("kafka.apache.org"));
+    std::fs::create_dir(dir.path().join("libs")).unwrap();
+    for (version, expected) in [("3.8.1", "has release 3.8"), ("3.9.0", "install Java 17")] {
+        let jar = dir.path().join(format!("libs/kafka_2.13-{version}.jar"));
+        std::fs::write(&jar, "").unwrap();
+        assert!(said(home).contains(expected) && !data.exists());
+        std::fs::remove_file(jar).unwrap();
+    }
+}

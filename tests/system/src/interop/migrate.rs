@@ -4,6 +4,7 @@
 mod combined;
 mod in_place;
 mod view;
+pub(super) mod zookeeper;
 
 use std::path::Path;
 use std::process::Command;

@@ -21,8 +21,8 @@ use quorate_wire::message::{DescribeConfigsRequest, DescribeConfigsResource};
 
 use super::api_server::{ApiServer, NAMESPACE};
 use crate::case::Stage;
-use crate::demo::round_trip;
 use crate::markdown::Page;
+use crate::round_trip::round_trip;
 use crate::step::root;
 
 const ARTIFACTS: [&str; 4] = [

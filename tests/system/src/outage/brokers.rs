@@ -31,14 +31,23 @@ impl Brokers {
 
     /// Tells whether each broker describes `count` partitions that satisfy `condition`.
     pub(super) fn have(&mut self, count: usize, condition: Condition) -> Result<bool> {
+        Ok(self.count([condition])? >= [count])
+    }
+
+    /// Returns for each condition the fewest partitions that satisfy it on any broker.
+    pub(super) fn count<const N: usize>(
+        &mut self,
+        conditions: [Condition; N],
+    ) -> Result<[usize; N]> {
         let request = MetadataRequest { topics: None, ..Default::default() };
+        let mut counts = [usize::MAX; N];
         for broker in &mut self.0 {
-            if partitions(&broker.send(&request)?.topics).filter(|it| condition(it)).count() < count
-            {
-                return Ok(false);
+            let topics = broker.send(&request)?.topics;
+            for (count, condition) in counts.iter_mut().zip(conditions) {
+                *count = partitions(&topics).filter(|it| condition(it)).count().min(*count);
             }
         }
-        Ok(true)
+        Ok(counts)
     }
 
     /// Returns the time at which all brokers describe these topics without the victim, and the time

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::{Process, Release, TIMEOUT, Task, complete_lines, wait_for};
 
-use super::TRANSACTIONS;
+use super::{Setup, TRANSACTIONS};
 use crate::brokers::clients;
 use crate::brokers::ledger::Ledger;
 use crate::size::PER_TOPIC;
@@ -61,17 +61,18 @@ impl Producer {
         dir: &Path,
         brokers: &str,
         topics: &[String; 2],
-        pause: Duration,
+        setup: &Setup,
     ) -> Result<Producer> {
         let commands = topics.iter().map(|topic| {
             // An idempotent producer of librdkafka 2.0 spins while acknowledgements are overdue.
             let mut kcat = Command::new("nice");
             kcat.args(["-n", "15", "kcat"]);
+            kcat.envs(setup.librdkafka.as_ref().map(|it| ("LD_PRELOAD", it)));
             kcat.args(["-P", "-E", "-vv", "-K:", "-b", brokers, "-t", topic]);
             kcat.args(["-X", "enable.idempotence=true"]);
             kcat
         });
-        Producer::start("librdkafka", commands.collect(), dir, pause)
+        Producer::start("librdkafka", commands.collect(), dir, setup.pause)
     }
 
     /// Also starts the consumer and the transactions.

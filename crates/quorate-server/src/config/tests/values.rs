@@ -132,3 +132,45 @@ fn a_url_with_credentials_is_hidden() {
         assert_eq!(config.settings().iter().any(|setting| setting.value == url), is_shown);
     }
 }
+
+#[test]
+fn only_our_own_keys_take_units() {
+    let runs = |line: &str| with(line).is_ok_and(|it| it.check_can_run().is_ok());
+    let shared = |line: &str| with(line).unwrap().shared_settings("cluster");
+    assert!(runs("quorate.broker.heal.rate=50MiB"));
+    assert_eq!(
+        shared("quorate.broker.heal.rate=50MiB"),
+        shared("quorate.broker.heal.rate=52428800")
+    );
+    assert_eq!(shared("quorate.voters.replace.after.ms=5m"), shared(""));
+    let storage =
+        with("quorate.scrub.interval.ms=2m\nquorate.scrub.bytes.per.second=2M/s").unwrap().storage;
+    assert_eq!(
+        (storage.scrub_interval.as_secs(), storage.scrub_bytes_per_second),
+        (120, 2_000_000)
+    );
+    for line in [
+        "broker.session.timeout.ms=9s",
+        "controller.quorum.fetch.timeout.ms=2s",
+        "metadata.log.segment.bytes=1GiB",
+        "quorate.broker.heal.after.ms=1GiB",
+        "quorate.log.preallocate.bytes=2GiB",
+    ] {
+        assert!(!runs(line), "{line}");
+    }
+}
+
+#[test]
+fn a_delay_that_a_restart_outlasts_is_a_warning() {
+    for (line, warns) in [
+        ("broker.heal.after.ms=3600", true),
+        ("broker.heal.after.ms=299999", true),
+        ("broker.heal.after.ms=5m", false),
+        ("broker.heal.after.ms=0", false),
+        ("voters.replace.after.ms=300", true),
+        ("voters.replace.after.ms=2m", false),
+    ] {
+        let warnings = with(&format!("quorate.{line}")).unwrap().warnings.concat();
+        assert_eq!(warnings.contains("an ordinary restart"), warns, "{line}");
+    }
+}

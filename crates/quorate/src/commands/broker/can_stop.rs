@@ -50,13 +50,14 @@ pub(super) struct Args {
     /// Print one JSON object instead of text.
     #[arg(long)]
     json: bool,
-    /// How long to wait, in seconds. With --wait, the default is 3600.
+    /// How long to wait, such as 30 or 5m. With --wait, the default is 3600.
     #[arg(
         long,
         value_name = "SECONDS",
         default_value = "30",
         default_value_if("wait", "true", "3600")
     )]
+    #[arg(value_parser = crate::units::seconds(0..=u32::MAX))]
     timeout: u32,
 }
 
@@ -65,7 +66,7 @@ pub(super) fn run(
     args: &Args,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
-    let admin = client::admin(controllers.bootstrap()?, args.timeout.into())?;
+    let admin = client::admin(controllers.bootstrap(), args.timeout.into())?;
     let deadline = Instant::now() + Duration::from_secs(args.timeout.into());
     let (mut mirror, mut silences, mut reported) = (Mirror::default(), BTreeMap::new(), None);
     loop {
@@ -119,11 +120,7 @@ fn examine(
     let left = || deadline.saturating_duration_since(Instant::now());
     let admin = admin.clone().with_timeout(left());
     let metadata = mirror.read(&admin, left(), &printer())?;
-    if let Some(id) = args.ids.iter().find(|id| metadata.broker(**id).is_none()) {
-        let known = join_ids(metadata.brokers().map(|it| it.id()));
-        return Err(Failure::new(format!("broker {id} is not registered"))
-            .next(format!("the registered brokers are: {known}")));
-    }
+    super::unregister::check_registered(&metadata, &args.ids)?;
     let mut active =
         Vec::from_iter(metadata.brokers().filter(|it| it.is_active()).map(|it| it.id()));
     let voters = block_on(admin.leader())?.voters();

@@ -5,6 +5,37 @@ use std::{fs, io};
 
 use super::escape::{property, shell};
 
+/// Returns a broker's configuration. Its internal topics get `factor` replicas.
+pub(super) fn properties(
+    id: i32,
+    address: &str,
+    data: &Path,
+    controllers: &str,
+    factor: usize,
+) -> String {
+    let (data, min_isr) = (property(data), factor.div_ceil(2));
+    format!(
+        "\
+node.id={id}
+listeners=PLAINTEXT://{address}
+log.dirs={data}
+
+process.roles=broker
+controller.quorum.bootstrap.servers={controllers}
+controller.listener.names=CONTROLLER
+listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT
+
+# By default, groups and transactions need three brokers.
+offsets.topic.replication.factor={factor}
+transaction.state.log.replication.factor={factor}
+transaction.state.log.min.isr={min_isr}
+share.coordinator.state.topic.replication.factor={factor}
+share.coordinator.state.topic.min.isr={min_isr}
+group.initial.rebalance.delay.ms=0
+"
+    )
+}
+
 /// A broker that the user starts.
 pub(super) struct Broker {
     /// The path of `broker.properties`.
@@ -21,30 +52,14 @@ impl Broker {
         if self.config.try_exists()? {
             return Ok(());
         }
-        let (address, data) = (&self.address, property(data));
-        let text = format!(
-            "\
+        let comment = "\
 # A Kafka broker for `quorate dev`, which writes this file only if it is missing.
 # For another broker, copy the file and change the next three lines.
-node.id=101
-listeners=PLAINTEXT://{address}
-log.dirs={data}
-
-process.roles=broker
-controller.quorum.bootstrap.servers={controllers}
-controller.listener.names=CONTROLLER
-listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT
-
-# Groups and transactions need three brokers unless their topics have one replica.
-offsets.topic.replication.factor=1
-transaction.state.log.replication.factor=1
-transaction.state.log.min.isr=1
-share.coordinator.state.topic.replication.factor=1
-share.coordinator.state.topic.min.isr=1
-group.initial.rebalance.delay.ms=0
-"
-        );
-        fs::write(&self.config, text)
+";
+        fs::write(
+            &self.config,
+            comment.to_owned() + &properties(101, &self.address, data, controllers, 1),
+        )
     }
 
     /// Returns the commands that start and use the broker.

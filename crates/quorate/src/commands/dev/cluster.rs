@@ -1,30 +1,28 @@
 //! The nodes: their directories, ports and processes.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Seek, SeekFrom};
 use std::net::{Ipv4Addr, TcpListener};
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Stdio;
+use std::time::Duration;
+use std::{fs, io};
 
 use quorate_core::Endpoint;
 use quorate_offline::format;
 use quorate_server::{Config, uuid};
 use quorate_storage::fs::FileSystem as _;
 use quorate_storage::{RealFs, RealLock, StorageError, reseed};
-use rustix::process::{Pid, Signal, kill_process};
 
 use super::broker::Broker;
 use super::escape;
-use crate::failure::{Exit, Failure};
+use super::process::{self, Process};
+use crate::failure::Failure;
 
 /// How many voters there are.
 pub(super) const NODES: usize = 3;
 /// The silence after which a spare replaces a voter.
 const REPLACE_AFTER_MS: u32 = 5000;
-/// The release whose features a new quorum gets: the oldest that a broker may run.
-const RELEASE: &str = "4.0";
+/// The release whose features a new quorum gets, unless its brokers are older.
+pub(super) const RELEASE: &str = "4.0";
 /// Kafka's usual port, which the broker gets if it is free.
 const BROKER_PORT: u16 = 9092;
 /// The leader's test workload. It appends NoOp records, which brokers ignore.
@@ -40,7 +38,9 @@ const LOCK_FILE: &str = "dev.lock";
 
 /// Three voters and their spares in one directory.
 pub(super) struct Cluster {
-    dir: PathBuf,
+    pub(super) dir: PathBuf,
+    /// The ports of all listeners of the nodes.
+    pub(super) ports: Vec<u16>,
     /// The nodes, by id from 1.
     pub(super) nodes: Vec<Node>,
     pub(super) broker: Broker,
@@ -54,11 +54,8 @@ pub(super) struct Node {
     /// The URL of its status page.
     status_page: String,
     config: PathBuf,
-    log: PathBuf,
     pub(super) counts_file: PathBuf,
-    child: Option<Child>,
-    /// How it ended by itself, if it did.
-    pub(super) ended: Option<String>,
+    pub(super) process: Process,
 }
 
 /// What is said before anything else.
@@ -85,8 +82,14 @@ struct Quorum {
 }
 
 impl Cluster {
-    /// Makes and formats the directory, or takes up one that was made before.
-    pub(super) fn prepare(dir: &Path, spares: usize) -> Result<Cluster, Failure> {
+    /// Makes and formats the directory, or takes up one that was made before. A new quorum gets
+    /// the features of `release`, and each node gets the lines of `settings`.
+    pub(super) fn prepare(
+        dir: &Path,
+        spares: usize,
+        release: &str,
+        settings: &str,
+    ) -> Result<Cluster, Failure> {
         let cannot = |what: &str, error: io::Error| {
             Failure::new(format!("{}: cannot {what}: {error}", dir.display()))
                 .next("specify a writable directory with --dir")
@@ -112,7 +115,7 @@ impl Cluster {
             return Err(Failure::new(format!("{} is in use by a running quorum", dir.display()))
                 .next("stop that `quorate dev`, or specify another directory with --dir"));
         };
-        let mut quorum = Quorum::load_or_make(&dir)?;
+        let mut quorum = Quorum::load_or_make(&dir, release)?;
         quorum.add_spares(spares)?;
         quorum.choose_http_ports(&dir)?;
         // Older quorums have an unescaped `log.dirs`, which can name another directory. Their data
@@ -149,7 +152,7 @@ impl Cluster {
             let text = format!(
                 "process.roles=controller\nnode.id={id}\ncontroller.listener.names=CONTROLLER\n\
                  listeners=CONTROLLER://127.0.0.1:{port}\ncontroller.quorum.bootstrap.servers={}\n\
-                 log.dirs={}\nquorate.http.listener=127.0.0.1:{http_port}\n{pool}",
+                 log.dirs={}\nquorate.http.listener=127.0.0.1:{http_port}\n{pool}{settings}",
                 servers.join(","),
                 spell(&home.join("data"))
             );
@@ -169,10 +172,8 @@ impl Cluster {
                 endpoint: Endpoint::new("127.0.0.1", *port),
                 status_page: format!("http://127.0.0.1:{http_port}/"),
                 config,
-                log: home.join("log"),
+                process: Process::new(home.join("log")),
                 counts_file: home.join("counts.json"),
-                child: None,
-                ended: None,
             });
         }
         let broker = Broker {
@@ -183,10 +184,21 @@ impl Cluster {
         };
         let written = broker.write_config(&servers.join(","), &dir.join("broker"));
         written.map_err(|error| cannot("write to the directory", error))?;
-        Ok(Cluster { dir, nodes, broker, _lock: lock })
+        Ok(Cluster {
+            dir,
+            ports: [quorum.ports, quorum.http_ports].concat(),
+            nodes,
+            broker,
+            _lock: lock,
+        })
     }
 
-    pub(super) fn first_line(&self) -> FirstLine {
+    /// Returns the value of `--bootstrap-controller`.
+    pub(super) fn addresses(&self) -> String {
+        Vec::from_iter(self.nodes.iter().map(|node| node.endpoint.to_string())).join(",")
+    }
+
+    pub(super) fn first_line(&self, brokers: Option<&str>) -> FirstLine {
         let endpoints: Vec<String> =
             self.nodes.iter().map(|node| node.endpoint.to_string()).collect();
         let json = serde_json::json!({
@@ -194,7 +206,7 @@ impl Cluster {
             "bootstrapControllers": endpoints,
             "clusterId": self.broker.cluster_id,
             "brokerConfig": self.broker.config,
-            "bootstrapServer": self.broker.address,
+            "bootstrapServer": brokers.unwrap_or(&self.broker.address),
             "statusPages": self.status_pages(),
         });
         FirstLine {
@@ -208,9 +220,11 @@ impl Cluster {
         }
     }
 
-    /// Returns the status pages, and the commands that attach a broker.
-    pub(super) fn instructions(&self) -> String {
-        format!("Status: {}\n{}", self.status_pages().join(" "), self.broker.instructions())
+    /// Returns the status pages, the variable for other commands, and how to attach a first broker.
+    pub(super) fn instructions(&self, has_brokers: bool) -> String {
+        let (pages, addresses) = (self.status_pages().join(" "), self.addresses());
+        let text = format!("Status: {pages}\nexport QUORATE_BOOTSTRAP_CONTROLLER={addresses}");
+        if has_brokers { text } else { format!("{text}\n{}", self.broker.instructions()) }
     }
 
     fn status_pages(&self) -> Vec<&str> {
@@ -225,8 +239,8 @@ impl Cluster {
     /// Kills a running node, or starts one that is down.
     pub(super) fn toggle(&mut self, index: usize) -> Result<(), Failure> {
         let Some(node) = self.nodes.get_mut(index) else { return Ok(()) };
-        if node.is_running() {
-            node.kill();
+        if node.process.is_running() {
+            node.process.kill();
             return Ok(());
         }
         node.start()
@@ -234,85 +248,16 @@ impl Cluster {
 
     /// Stops all nodes in good order, and by force those that take too long.
     pub(super) fn stop(&mut self) {
-        for node in &mut self.nodes {
-            node.terminate();
-        }
-        let deadline = Instant::now() + STOP;
-        while Instant::now() < deadline && self.nodes.iter_mut().any(Node::is_running) {
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        self.nodes.iter_mut().for_each(Node::kill);
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        self.nodes.iter_mut().for_each(Node::kill);
+        process::stop_all(self.nodes.iter_mut().map(|node| &mut node.process), STOP);
     }
 }
 
 impl Node {
     fn start(&mut self) -> Result<(), Failure> {
-        let cannot = |error: io::Error| {
-            Failure::new(format!("cannot start node {}: {error}", self.id)).exit(Exit::Internal)
-        };
-        let program = std::env::current_exe().map_err(cannot)?;
-        let log = OpenOptions::new().create(true).append(true).open(&self.log).map_err(cannot)?;
-        let mut command = Command::new(program);
-        // The nodes would compete for the port of a JMX exporter.
-        for variable in quorate_security::JvmOptions::VARIABLES {
-            command.env_remove(variable);
-        }
-        let child = command
-            .arg("run")
-            .arg("--config")
-            .arg(&self.config)
-            .args(["--workload", WORKLOAD, "--die-with-parent", &std::process::id().to_string()])
-            .arg("--counts-file")
-            .arg(&self.counts_file)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log)
-            // Ctrl-C is for us: we stop the nodes.
-            .process_group(0)
-            .spawn()
-            .map_err(cannot)?;
-        self.child = Some(child);
-        self.ended = None;
-        Ok(())
-    }
-
-    /// Whether its process lives; takes note of how it ended.
-    pub(super) fn is_running(&mut self) -> bool {
-        let Some(child) = &mut self.child else { return false };
-        match child.try_wait() {
-            Ok(None) => true,
-            Ok(Some(status)) => {
-                // Only a node that gave up by itself has said why.
-                let last = status.code().and_then(|_| last_line(&self.log));
-                let last = last.map_or_else(String::new, |last| format!(": {last}"));
-                self.ended = Some(format!("{status}{last}"));
-                self.child = None;
-                false
-            }
-            Err(_) => false,
-        }
-    }
-
-    fn terminate(&mut self) {
-        if let Some(child) = &self.child {
-            // A child that is not waited for keeps its id, so this can be no other process.
-            let _ = kill_process(Pid::from_child(child), Signal::TERM);
-        }
-    }
-
-    /// SIGKILL, and wait.
-    fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            let _ = child.kill();
-            let _ = child.wait();
-            self.ended = Some("killed".to_owned());
-        }
+        let mut command = process::quorate()?;
+        command.args(["run", "--workload", WORKLOAD, "--config"]).arg(&self.config);
+        command.arg("--counts-file").arg(&self.counts_file);
+        self.process.start(&command, Some(Stdio::null())).map(drop)
     }
 }
 
@@ -349,7 +294,7 @@ impl Quorum {
         })
     }
 
-    fn load_or_make(dir: &Path) -> Result<Quorum, Failure> {
+    fn load_or_make(dir: &Path, release: &str) -> Result<Quorum, Failure> {
         let file = dir.join(FILE);
         let name = file.display().to_string();
         match fs::read(&file) {
@@ -371,7 +316,7 @@ impl Quorum {
                     cluster_id: uuid::random()?.to_string(),
                     ports,
                     broker_port: if is_free { Some(BROKER_PORT) } else { spare },
-                    release: Some(RELEASE.to_owned()),
+                    release: Some(release.to_owned()),
                     directory_ids: (0..NODES).map(id).collect::<Result<_, _>>()?,
                     http_ports: Vec::new(),
                 };
@@ -385,7 +330,7 @@ impl Quorum {
 }
 
 /// Ports that nobody listens on at this moment.
-fn free_ports(count: usize) -> Result<Vec<u16>, Failure> {
+pub(super) fn free_ports(count: usize) -> Result<Vec<u16>, Failure> {
     let cannot =
         |error: io::Error| Failure::new(format!("cannot find a free port on 127.0.0.1: {error}"));
     // All at once, or they could be the same.
@@ -400,17 +345,6 @@ fn free_ports(count: usize) -> Result<Vec<u16>, Failure> {
         .map_err(cannot)
 }
 
-/// The last line of a log, to say why a node ended.
-fn last_line(log: &Path) -> Option<String> {
-    const TAIL: u64 = 4096;
-    let mut file = File::open(log).ok()?;
-    let len = file.metadata().ok()?.len();
-    file.seek(SeekFrom::Start(len.saturating_sub(TAIL))).ok()?;
-    let mut tail = Vec::new();
-    file.take(TAIL).read_to_end(&mut tail).ok()?;
-    String::from_utf8_lossy(&tail).lines().rfind(|line| !line.trim().is_empty()).map(str::to_owned)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -420,9 +354,9 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let dir = root.path().canonicalize().unwrap().join("é");
         fs::create_dir(&dir).unwrap();
-        let quorum = Quorum { release: None, ..Quorum::load_or_make(&dir).unwrap() };
+        let quorum = Quorum { release: None, ..Quorum::load_or_make(&dir, RELEASE).unwrap() };
         fs::write(dir.join(FILE), serde_json::to_vec(&quorum).unwrap()).unwrap();
-        let cluster = Cluster::prepare(&dir, 0).unwrap();
+        let cluster = Cluster::prepare(&dir, 0, RELEASE, "").unwrap();
         let config = fs::read_to_string(&cluster.nodes[0].config).unwrap();
         assert!(config.contains(&format!("log.dirs={}/node1/data\n", dir.display())), "{config}");
     }
@@ -432,10 +366,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let port = taken.local_addr().unwrap().port();
-        let mut quorum = Quorum::load_or_make(dir.path()).unwrap();
+        let mut quorum = Quorum::load_or_make(dir.path(), RELEASE).unwrap();
         quorum.http_ports = vec![port; NODES];
         quorum.choose_http_ports(dir.path()).unwrap();
-        let stored = Quorum::load_or_make(dir.path()).unwrap().http_ports;
+        let stored = Quorum::load_or_make(dir.path(), RELEASE).unwrap().http_ports;
         assert!(stored.len() == NODES && !stored.contains(&port), "{stored:?}");
     }
 }

@@ -9,6 +9,7 @@ use crossterm::terminal::{
 };
 use crossterm::{cursor, execute, queue, style, terminal};
 
+use super::brokers::{ACTIONS, Action, RECENT};
 use super::snapshot::Snapshot;
 use super::table;
 use crate::failure::Failure;
@@ -17,8 +18,10 @@ use crate::failure::Failure;
 pub(super) struct Screen {
     out: Stdout,
     instructions: String,
-    /// The terminal's columns and rows when the instructions were drawn.
-    size: Option<(u16, u16)>,
+    /// The terminal's columns and rows, and the table's lines, when the instructions were drawn.
+    size: Option<(u16, u16, usize)>,
+    /// The latest events of the brokers.
+    pub(super) events: Vec<String>,
 }
 
 /// What was pressed.
@@ -27,12 +30,13 @@ pub(super) enum Key {
     Quit,
     /// The index of a node.
     Node(usize),
+    Brokers(Action),
 }
 
 impl Screen {
     pub(super) fn open(instructions: String) -> Result<Screen, Failure> {
         enable_raw_mode().map_err(broken)?;
-        let mut screen = Screen { out: io::stdout(), instructions, size: None };
+        let mut screen = Screen { out: io::stdout(), instructions, size: None, events: Vec::new() };
         execute!(screen.out, EnterAlternateScreen, cursor::Hide).map_err(broken)?;
         Ok(screen)
     }
@@ -52,6 +56,10 @@ impl Screen {
                 KeyCode::Char(id @ '1'..='9') => {
                     return Ok(Some(Key::Node(id as usize - '1' as usize)));
                 }
+                KeyCode::Char(letter) => {
+                    let action = ACTIONS.iter().find(|(name, _)| name.starts_with(letter));
+                    return Ok(action.map(|it| Key::Brokers(it.1)));
+                }
                 _ => {}
             }
         }
@@ -61,11 +69,15 @@ impl Screen {
     pub(super) fn draw(&mut self, snapshot: &Snapshot) -> Result<(), Failure> {
         let size = terminal::size().ok().filter(|(columns, rows)| *columns > 0 && *rows > 0);
         let (columns, rows) = size.unwrap_or((80, 24));
-        let mut lines = table::lines(snapshot, columns.into());
+        self.events.drain(..self.events.len().saturating_sub(RECENT));
+        let mut lines = table::lines(snapshot, &self.events, columns.into());
         // Redrawing the commands would clear the selection of a user who is copying them.
-        if self.size.replace((columns, rows)) != Some((columns, rows)) {
+        let size = (columns, rows, lines.len());
+        if self.size.replace(size) != Some(size) {
             queue!(self.out, Clear(ClearType::All)).map_err(broken)?;
-            lines.push(String::new());
+            // Both rows of the exported variable must fit too.
+            let has_space = usize::from(rows) > lines.len() + self.instructions.lines().count() + 1;
+            lines.extend(has_space.then(String::new));
             lines.extend(self.instructions.lines().map(str::to_owned));
         }
         let mut row = 0u16;

@@ -7,6 +7,7 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::brokers::Status;
 use super::cluster::{Cluster, NODES};
 use crate::counts::Counts;
 
@@ -33,6 +34,7 @@ pub(super) struct Snapshot {
     pub(super) max_leaderless: Duration,
     /// The nodes by id.
     pub(super) nodes: Vec<Row>,
+    pub(super) brokers: Option<Status>,
 }
 
 /// One node.
@@ -71,6 +73,8 @@ pub(super) struct Json<'a> {
     max_leaderless_ms: u128,
     counts: Option<Counts>,
     nodes: &'a [Row],
+    #[serde(flatten)]
+    brokers: Option<&'a Status>,
 }
 
 impl Observer {
@@ -88,8 +92,13 @@ impl Observer {
         let mut answers = JoinSet::new();
         let mut rows = Vec::new();
         for (index, node) in cluster.nodes.iter_mut().enumerate() {
-            let running = node.is_running();
-            rows.push(Row::silent(node.id, node.endpoint.port, running, node.ended.clone()));
+            let running = node.process.is_running();
+            rows.push(Row::silent(
+                node.id,
+                node.endpoint.port,
+                running,
+                node.process.ended.clone(),
+            ));
             if running {
                 let endpoint = node.endpoint.clone();
                 answers.spawn(async move {
@@ -122,6 +131,7 @@ impl Observer {
             last_leaderless: self.last_leaderless,
             max_leaderless: self.max_leaderless,
             nodes: rows,
+            brokers: None,
         }
     }
 
@@ -179,6 +189,7 @@ impl Snapshot {
             max_leaderless_ms: self.max_leaderless.as_millis(),
             counts: self.counts(),
             nodes: &self.nodes,
+            brokers: self.brokers.as_ref(),
         }
     }
 
@@ -192,6 +203,7 @@ impl Snapshot {
         if let Some(Counts { brokers, partitions, .. }) = self.counts() {
             words.push(format!("brokers={brokers} partitions={partitions}"));
         }
+        words.extend(self.brokers.iter().map(|it| format!("({})", it.progress)));
         words.join(" ")
     }
 }

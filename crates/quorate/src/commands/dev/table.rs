@@ -1,19 +1,26 @@
 //! The text of the live table.
 
+use super::brokers::{self, RECENT, Status};
 use super::cluster::NODES;
 use super::snapshot::{Row, Snapshot};
 
 const MAX_WIDTH: usize = 80;
 
-/// Renders the table for a terminal of this width. The number of lines is constant.
-pub(super) fn lines(snapshot: &Snapshot, width: usize) -> Vec<String> {
+/// Renders the table for a terminal of this width. Only a new broker adds a line.
+pub(super) fn lines(snapshot: &Snapshot, events: &[String], width: usize) -> Vec<String> {
     let state = match (snapshot.leader, snapshot.leaderless) {
         (Some((leader, epoch)), _) => format!("node {leader} leads epoch {epoch}"),
         (None, Some(since)) => format!("no leader for {:.1} s", since.as_secs_f64()),
         (None, None) => "no leader".to_owned(),
     };
-    let last = snapshot.last_leaderless.as_secs_f64();
-    let longest = snapshot.max_leaderless.as_secs_f64();
+    // A failover can fall between two polls.
+    let [last, longest] = [snapshot.last_leaderless, snapshot.max_leaderless].map(|time| {
+        format!(
+            "{}{:.1}",
+            if time < super::POLL { "<" } else { "" },
+            time.max(super::POLL).as_secs_f64()
+        )
+    });
     let counts = snapshot.counts().map(|c| {
         format!(
             "brokers: {} active, {} fenced   topics: {}   partitions: {} ({} offline)",
@@ -24,7 +31,7 @@ pub(super) fn lines(snapshot: &Snapshot, width: usize) -> Vec<String> {
     let spares = if snapshot.nodes.len() > NODES { " and their spares" } else { "" };
     let mut lines = vec![
         format!("quorate dev: three controllers{spares} on 127.0.0.1"),
-        format!("{state}   (last election: {last:.1} s, longest failover: {longest:.1} s)"),
+        format!("{state}   (last election: {last} s, longest failover: {longest} s)"),
         counts.unwrap_or_default(),
         String::new(),
         format!("node  port   role        {header}"),
@@ -33,10 +40,29 @@ pub(super) fn lines(snapshot: &Snapshot, width: usize) -> Vec<String> {
     lines.push(snapshot.nodes.iter().find_map(|row| row.next_step.clone()).unwrap_or_default());
     let ids = quorate_admin::join_ids(snapshot.nodes.iter().map(|row| row.node_id));
     lines.push(format!("{ids}: kill -9 that node, or start it again   q: quit"));
+    lines.extend(snapshot.brokers.iter().flat_map(|it| broker_lines(it, events)));
     // A node's exit message can hold any text. Each printable ASCII character takes one column.
     let printable = |c: char| if c == ' ' || c.is_ascii_graphic() { c } else { '?' };
     let width = width.min(MAX_WIDTH);
     lines.iter().map(|line| line.chars().map(printable).take(width).collect()).collect()
+}
+
+fn broker_lines(status: &Status, events: &[String]) -> Vec<String> {
+    let keys = "k: kill -9 a broker   s: start it again   a: add a broker   r: rebalance";
+    let mut lines = vec![keys.to_owned(), String::new(), status.progress.clone()];
+    lines.extend(
+        (0..RECENT).map(|index| events.get(index).map_or(String::new(), |it| format!("  {it}"))),
+    );
+    lines.push("broker  state     address              pid  leaderships  replicas".to_owned());
+    lines.extend(status.brokers.iter().map(
+        |brokers::Row { id, state, address, pid, leaderships, replicas }| {
+            format!(
+                "{id:<7} {state:<9} {address:<15} {:>8} {leaderships:>12} {replicas:>9}",
+                cell(*pid)
+            )
+        },
+    ));
+    lines
 }
 
 fn line(row: &Row) -> String {
@@ -90,6 +116,7 @@ mod tests {
         let snapshot = Snapshot {
             leader: Some((1, 99_999)),
             leaderless: None,
+            brokers: None,
             last_leaderless: Duration::from_millis(200),
             max_leaderless: Duration::from_secs(1000),
             nodes: vec![
@@ -99,7 +126,7 @@ mod tests {
             ],
         };
         assert_eq!(
-            lines(&snapshot, 200)[1..8].join("\n"),
+            lines(&snapshot, &[], 200)[1..8].join("\n"),
             "\
 node 1 leads epoch 99999   (last election: 0.2 s, longest failover: 1000.0 s)
 brokers: 1000 active, 2 fenced   topics: 500   partitions: 1000000 (7 offline)
@@ -110,7 +137,7 @@ node  port   role        epoch   log end  committed     lag  brokers  partitions
 3     9094   down        exit status: 1: ?xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx"
         );
         for (terminal, widest) in [(200, 80), (80, 80), (40, 40)] {
-            assert_eq!(lines(&snapshot, terminal).iter().map(String::len).max(), Some(widest));
+            assert_eq!(lines(&snapshot, &[], terminal).iter().map(String::len).max(), Some(widest));
         }
     }
 }

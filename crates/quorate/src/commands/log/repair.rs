@@ -30,7 +30,7 @@ under repair, begin with the one whose usable log has the highest last epoch, th
 
 Examples:
   quorate log repair -c controller.properties
-  quorate log repair -c controller.properties --accept-loss                   (a sole voter)
+  quorate log repair -c controller.properties --accept-loss  # a sole voter
   quorate log repair -c controller.properties --accept-loss --lost-voter 3
 
 Exit codes: 0 no repair is needed, or the loss was accepted; 1 a repair is needed, or the request

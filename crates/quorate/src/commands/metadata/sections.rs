@@ -30,7 +30,7 @@ impl Section {
 }
 
 // A doc comment would replace the command's description.
-#[derive(Clone, Copy, Debug, clap::Args)]
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub(super) struct PartitionFilter {
     /// Show only partitions without a leader, and in the section `topics` only their topics.
     #[arg(long)]

@@ -17,7 +17,7 @@ use quorate_wire::message::{
 use quorate_wire::metadata::ConfigRecord;
 
 use super::status::Outcome;
-use crate::client::{self, Controllers};
+use crate::client::{Brokers, Controllers, Prefer};
 use crate::failure::Failure;
 use crate::progress::printer;
 use crate::terminal::note;
@@ -27,15 +27,17 @@ pub(super) const MAX_ENTRIES: usize = 200;
 
 pub(super) struct Cluster {
     admin: Admin,
+    pub(super) brokers: Brokers,
     mirror: Mirror,
     timeout: Duration,
 }
 
 impl Cluster {
     pub(super) fn connect(controllers: &Controllers, timeout_s: u16) -> Result<Cluster, Failure> {
-        let admin = client::admin(controllers.bootstrap()?, timeout_s.into())?;
+        let target = controllers.bootstrap().resolve(Prefer::Defaults)?;
         Ok(Cluster {
-            admin,
+            admin: target.admin(timeout_s.into()),
+            brokers: target.brokers,
             mirror: Mirror::default(),
             timeout: Duration::from_secs(timeout_s.into()),
         })

@@ -61,7 +61,7 @@ impl Options {
                 .next("wait for it with `quorate moves --wait`, or run `quorate moves cancel`"));
         }
         let topics = scope.select(metadata.topics(None).map(|it| it.name()))?;
-        let mut survey = self.flags.brokers.measure(&metadata, Some(self.rate / 1000))?;
+        let mut survey = cluster.brokers.measure(&metadata, Some(self.rate / 1000))?;
         let plans = Vec::from_iter(
             survey
                 .sizes

@@ -9,8 +9,7 @@ use quorate_offline::electing::{Election, name};
 use serde_json::json;
 
 use super::cluster::{Cluster, MAX_ENTRIES};
-use super::sizes::Brokers;
-use crate::client::Controllers;
+use crate::client::{Brokers, Controllers};
 use crate::failure::Failure;
 use crate::terminal::{confirm, note, say};
 use crate::units::count;
@@ -23,7 +22,7 @@ use crate::units::count;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Example:
-  quorate topic elect orders --bootstrap-controller c1:9093 --bootstrap-server b2:9092
+  quorate topic elect orders --bootstrap-server b2:9092
 
 The command needs DESCRIBE, ALTER and CLUSTER_ACTION on the cluster, and READ on the topics.
 
@@ -44,13 +43,12 @@ pub(super) struct Elect {
     /// Do not ask before electing. This gives up no broker.
     #[arg(short, long)]
     yes: bool,
-    #[command(flatten)]
-    brokers: Brokers,
     /// Print one JSON object instead of text.
     #[arg(long)]
     json: bool,
-    /// How long to wait for the active controller, in seconds.
+    /// How long to wait for the active controller, such as 30 or 5m.
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    #[arg(value_parser = crate::units::seconds(0..=u16::MAX))]
     timeout: u16,
 }
 
@@ -60,13 +58,8 @@ impl Elect {
         controllers: &Controllers,
         out: &mut dyn Write,
     ) -> Result<(), Failure> {
-        if !self.brokers.are_given() {
-            return Err(
-                Failure::new("--bootstrap-server is required").next("name a running broker")
-            );
-        }
         let mut cluster = Cluster::connect(controllers, self.timeout)?;
-        let mut all = self.survey(&cluster.metadata()?)?;
+        let mut all = self.survey(&cluster.metadata()?, &cluster.brokers)?;
         if !self.json {
             print(&all, out)?;
         }
@@ -97,7 +90,7 @@ impl Elect {
     }
 
     /// Reads the copies of the offline partitions from their brokers.
-    fn survey(&self, metadata: &Metadata) -> Result<Vec<Election>, Failure> {
+    fn survey(&self, metadata: &Metadata, brokers: &Brokers) -> Result<Vec<Election>, Failure> {
         if let Some(topic) = self.topics.iter().find(|it| metadata.topic_by_name(it).is_none()) {
             return Err(Failure::new(format!("topic {topic} does not exist"))
                 .next("`quorate metadata --offline` lists the offline partitions"));
@@ -109,8 +102,7 @@ impl Elect {
             Failure::new(format!("cannot read the copies: {}", error.message()))
                 .next("check --bootstrap-server and --broker-config")
         };
-        let ((connector, brokers), mut ends) =
-            (self.brokers.find(metadata, failed)?, BTreeMap::new());
+        let ((connector, brokers), mut ends) = (brokers.find(metadata, failed)?, BTreeMap::new());
         for (id, at) in brokers {
             let own = offline.iter().filter(|(_, it)| it.replicas().contains(&id));
             let names = Vec::from_iter(own.map(|(name, _)| name.clone()));

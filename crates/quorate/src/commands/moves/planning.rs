@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::hash::{BuildHasher as _, RandomState};
-use std::io::{Read as _, Write};
+use std::io::{self, Read as _, Write};
 use std::path::{Path, PathBuf};
 
 use quorate_metadata::{BROKER_RESOURCE, Metadata};
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::cluster::Cluster;
 use super::scope::Scope;
 use super::sizes::Survey;
-use super::{Flags, now_ms, parse_rate, status};
+use super::{Flags, now_ms, status};
 use crate::client::Controllers;
 use crate::commands::broker::warn;
 use crate::failure::Failure;
@@ -28,11 +28,12 @@ pub(super) struct Options {
     /// Show the plan, and change nothing. It also works against Java controllers.
     #[arg(long, conflicts_with = "wait")]
     pub(super) dry_run: bool,
-    /// Write the plan to this file, for kafka-reassign-partitions.sh.
+    /// Write the plan to this file, for kafka-reassign-partitions.sh. With -, it goes to stdout, and
+    /// the report to stderr.
     #[arg(long, value_name = "FILE", requires = "dry_run")]
     output: Option<PathBuf>,
     /// Bytes per second for each receiving broker, such as 52428800 or 50MiB.
-    #[arg(long, value_name = "BYTES", default_value_t = DEFAULT_RATE, value_parser = parse_rate)]
+    #[arg(long, value_name = "BYTES", default_value_t = DEFAULT_RATE, value_parser = crate::units::rate)]
     pub(super) rate: u64,
     /// The min.insync.replicas in the brokers' files, for topics without a dynamic value.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
@@ -87,11 +88,8 @@ impl Options {
         let metadata = cluster.metadata()?;
 
         let negligible = (!scope.traffic).then_some(self.rate / 1000);
-        let survey = self
-            .flags
-            .brokers
-            .are_given()
-            .then(|| self.flags.brokers.measure(&metadata, negligible))
+        let survey = (cluster.brokers.are_given() || scope.traffic)
+            .then(|| cluster.brokers.measure(&metadata, negligible))
             .transpose()?;
         // Topics may have been created during the measurement.
         let metadata = cluster.metadata()?;
@@ -174,7 +172,12 @@ impl Options {
     }
 
     pub(super) fn finish(&self, report: &Value, out: &mut dyn Write) -> Result<(), Failure> {
+        let out = if self.prints_plan() { &mut io::stderr() } else { out };
         if self.flags.json { say(out, &report.to_string()) } else { Ok(()) }
+    }
+
+    fn prints_plan(&self) -> bool {
+        self.output.as_ref().is_some_and(|it| it.as_os_str() == "-")
     }
 
     pub(super) fn confirm(&self) -> Result<(), Failure> {
@@ -204,9 +207,13 @@ impl Options {
             risks::warnings(layout, &plan, &placements).chain(self.too_busy(layout, &plan)),
         );
         if let Some(file) = &self.output {
-            fs::write(file, plan.to_kafka_json(layout)).map_err(|error| {
-                Failure::new(format!("cannot write {}: {error}", file.display()))
-            })?;
+            if self.prints_plan() {
+                say(out, &plan.to_kafka_json(layout))?;
+            } else {
+                fs::write(file, plan.to_kafka_json(layout)).map_err(|error| {
+                    Failure::new(format!("cannot write {}: {error}", file.display()))
+                })?;
+            }
             warnings.extend(placements.keys().map(|id| {
                 format!(
                     "with Kafka's tool, broker {id} chooses the log directories, and can fill one"
@@ -214,7 +221,8 @@ impl Options {
             }));
         }
         warn(&warnings[shown..]);
-        let report = self.preview(layout, &plan, &warnings, out)?;
+        let out = if self.prints_plan() { &mut io::stderr() } else { out };
+        let report = self.preview(layout, &plan, !sizes.0.is_empty(), &warnings, out)?;
         Ok((plan, placements, report))
     }
 

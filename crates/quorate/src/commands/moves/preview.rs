@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use quorate_admin::format_age;
-use quorate_offline::planning::risks::expected_seconds;
+use quorate_offline::planning::risks::{expected_seconds, full_brokers};
 use quorate_server::balance::arrivals;
 use quorate_server::balance::planner::{BrokerState, Layout, Plan};
 use serde_json::{Value, json};
@@ -24,14 +24,14 @@ impl Options {
         &self,
         layout: &Layout,
         plan: &Plan,
+        is_measured: bool,
         warnings: &[String],
         out: &mut dyn Write,
     ) -> Result<Value, Failure> {
         let sizes =
             Vec::from_iter(arrivals(layout, plan).into_values().flatten().map(|it| it.size));
         let (copies, copied) = (sizes.len() as u64, sizes.iter().sum::<u64>());
-        let has_sizes =
-            self.flags.brokers.are_given() || layout.partitions.iter().any(|it| it.size > 0);
+        let has_sizes = is_measured || layout.partitions.iter().any(|it| it.size > 0);
         let has_writes = layout.partitions.iter().any(|it| it.write_rate > 0);
         let seconds = expected_seconds(layout, plan, self.rate);
         let result = plan.apply(layout);
@@ -84,12 +84,15 @@ impl Options {
                 count(copies, "new replica")
             );
             let time = seconds.map_or("no end".to_owned(), |it| {
-                format!("about {}", format_age(it.max(10).cast_signed() * 1000))
+                format!("about {}", format_age(it.max(10).cast_signed().saturating_mul(1000)))
             });
             let rate = format!("at {}/s for each receiving broker", bytes(self.rate));
             say(
                 out,
                 &match (plan.moves.is_empty(), has_sizes) {
+                    (true, _) if full_brokers(layout).is_some() => {
+                        "nothing can move to the full brokers; add disk space or brokers".to_owned()
+                    }
                     (true, _) => "nothing to move".to_owned(),
                     (_, true) => format!("{moves}, {} to copy: {time} {rate}", bytes(copied)),
                     (_, false) => format!("{moves} of unknown size, {rate}"),

@@ -1,7 +1,6 @@
 //! Reads the sizes of replicas and disks from the brokers.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,23 +9,16 @@ use quorate_core::message::ErrorCode;
 use quorate_metadata::Metadata;
 use quorate_server::balance::{Disks, Name, Sizes};
 
-use crate::client;
+use crate::client::Brokers;
 use crate::failure::Failure;
 use crate::terminal::note;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+/// The most registered listeners that are tried without `--bootstrap-server`.
+const MAX_GUESSES: usize = 4;
 const SAMPLES: u32 = 6;
 const SAMPLE_PAUSE: Duration = Duration::from_secs(2);
-
-#[derive(Debug, clap::Args)]
-pub(super) struct Brokers {
-    /// Brokers to ask about their replicas and disks.
-    #[arg(long, global = true, value_name = "HOST:PORT,...", value_delimiter = ',')]
-    bootstrap_server: Vec<String>,
-    /// Kafka client properties with the TLS and SASL settings for --bootstrap-server.
-    #[arg(long, global = true, value_name = "FILE", requires = "bootstrap_server")]
-    broker_config: Option<PathBuf>,
-}
 
 /// The disks of the unfenced brokers.
 pub(super) struct Survey {
@@ -37,35 +29,38 @@ pub(super) struct Survey {
 }
 
 impl Brokers {
-    pub(super) fn are_given(&self) -> bool {
-        !self.bootstrap_server.is_empty()
-    }
-
     /// Returns the connector and the addresses of the unfenced brokers.
     pub(super) fn find(
         &self,
         metadata: &Metadata,
         failed: fn(quorate_admin::Error) -> Failure,
     ) -> Result<(Connector, Vec<(i32, Endpoint)>), Failure> {
-        let bootstrap =
-            self.bootstrap_server.iter().map(|it| client::parse_endpoint("--bootstrap-server", it));
-        let bootstrap = bootstrap.collect::<Result<Vec<_>, _>>()?;
-        let connector = match &self.broker_config {
-            Some(file) => client::load(file)?.1,
-            None => Connector::plaintext(),
-        };
-        let brokers = block_on(log_dirs::brokers(&connector, &bootstrap)).map_err(failed)?;
-        for (id, at) in &brokers {
-            let mut listeners =
-                metadata.broker(*id).into_iter().flat_map(|it| &it.record().end_points);
-            if !listeners.any(|it| it.host == *at.host && it.port == at.port) {
-                return Err(Failure::new(format!(
-                    "broker {id} at {at} is not registered with these controllers"
-                ))
-                .next("check that --bootstrap-server names the same cluster"));
+        let (mut bootstrap, connector) = (self.endpoints()?, self.connector()?);
+        if bootstrap.is_empty() {
+            let protocol = connector.protocol();
+            let listeners = metadata
+                .brokers()
+                .filter(|it| !it.is_fenced())
+                .flat_map(|it| &it.record().end_points);
+            let usable = listeners.filter(|it| it.security_protocol == protocol.code());
+            bootstrap.extend(usable.take(MAX_GUESSES).map(|it| Endpoint::new(&it.host, it.port)));
+            if bootstrap.is_empty() {
+                return Err(Failure::new(format!("no running broker has a {protocol} listener"))
+                    .next("start a broker, or pass its security settings with --broker-config"));
             }
         }
-        Ok((connector, brokers))
+        let brokers = block_on(log_dirs::brokers(&connector, &bootstrap)).map_err(failed)?;
+        check_registered(metadata, &brokers).map(|()| (connector, brokers))
+    }
+
+    /// Fails if the brokers respond, and belong to other controllers. A plan must be able to stop
+    /// while they are down.
+    pub(super) fn check_same_cluster(&self, metadata: &Metadata) -> Result<(), Failure> {
+        let (bootstrap, connector) = (self.endpoints()?, self.connector()?);
+        let brokers = block_on(async {
+            Ok(tokio::time::timeout(CHECK_TIMEOUT, log_dirs::brokers(&connector, &bootstrap)).await)
+        })?;
+        check_registered(metadata, &brokers.ok().and_then(Result::ok).unwrap_or_default())
     }
 
     /// Connects to the unfenced brokers, and reads their disks once.
@@ -104,6 +99,17 @@ impl Brokers {
         }
         Ok(survey)
     }
+}
+
+fn check_registered(metadata: &Metadata, brokers: &[(i32, Endpoint)]) -> Result<(), Failure> {
+    for (id, at) in brokers {
+        let mut listeners = metadata.broker(*id).into_iter().flat_map(|it| &it.record().end_points);
+        if !listeners.any(|it| it.host == *at.host && it.port == at.port) {
+            return Err(Failure::new(format!("broker {id} at {at} is not registered with these controllers"))
+                .next("check that --bootstrap-server names the same cluster as --bootstrap-controller or its default"));
+        }
+    }
+    Ok(())
 }
 
 fn unreadable(error: quorate_admin::Error) -> Failure {

@@ -78,8 +78,8 @@ pub(super) fn print(
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let (mut plan, mut gaps) = (describe(cluster)?, Vec::new());
-    if flags.brokers.are_given() && plan.as_ref().is_some_and(|it| !it.moves.is_empty()) {
-        (plan, gaps) = describe_with_gaps(cluster, flags)?;
+    if cluster.brokers.are_given() && plan.as_ref().is_some_and(|it| !it.moves.is_empty()) {
+        (plan, gaps) = describe_with_gaps(cluster)?;
     }
     let mut plan = plan.unwrap_or_default();
     if plan.state.is_empty() {
@@ -145,10 +145,9 @@ fn print_notes(notes: &[String], out: &mut dyn Write) -> Result<(), Failure> {
 /// afterwards.
 fn describe_with_gaps(
     cluster: &mut Cluster,
-    flags: &Flags,
 ) -> Result<(Option<DescribedPlan>, Vec<[u64; 2]>), Failure> {
     let metadata = cluster.metadata()?;
-    let mut survey = flags.brokers.read(&metadata)?;
+    let mut survey = cluster.brokers.read(&metadata)?;
     let first = survey.sizes.clone();
     note(&format!("measuring for {} s", SAMPLE_INTERVAL.as_secs()));
     sleep(SAMPLE_INTERVAL);

@@ -1,4 +1,4 @@
-//! The arguments of `rebalance`, `broker drain`, `broker undrain` and `topic replicas`.
+//! The arguments of `rebalance`, `broker drain`, `broker undrain` and `topic`.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -12,13 +12,15 @@ use serde_json::json;
 use super::planning::Options;
 use super::scope::Scope;
 use crate::client::Controllers;
+use crate::commands::metadata;
 use crate::failure::Failure;
 use crate::terminal::say;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate rebalance --bootstrap-controller c1:9093 --bootstrap-server b1:9092 --wait
+  quorate rebalance --bootstrap-server b1:9092 --dry-run
+  quorate rebalance --bootstrap-server b1:9092 --wait
   quorate rebalance --layout layout.json --dry-run --output plan.json
 
 It shows the plan, asks, and stores it for the controller to execute. It balances counts and bytes,
@@ -32,12 +34,12 @@ pub(crate) struct Rebalance {
     repair_only: bool,
     /// Even out the log directories within each broker instead, and empty cordoned ones. The command
     /// runs until that is done.
-    #[arg(long, requires = "bootstrap_server", conflicts_with_all = ["repair_only", "traffic", "layout", "output"])]
+    #[arg(long, conflicts_with_all = ["repair_only", "traffic", "layout", "output"])]
     disks: bool,
     #[command(flatten)]
     scope: Scope,
     /// Plan for the brokers and partitions in this JSON file, without a cluster.
-    #[arg(long, value_name = "FILE", requires = "dry_run", conflicts_with_all = ["bootstrap_controller", "bootstrap_server", "min_isr"])]
+    #[arg(long, value_name = "FILE", requires = "dry_run", conflicts_with_all = ["bootstrap_controller", "bootstrap_server", "broker_config", "min_isr"])]
     layout: Option<PathBuf>,
     #[command(flatten)]
     controllers: Controllers,
@@ -51,9 +53,6 @@ impl Rebalance {
             Some(file) => self.options.plan_file(file, self.repair_only, &self.scope, out),
             None if self.disks => {
                 self.options.even_out_directories(&self.controllers, &self.scope, out)
-            }
-            None if self.scope.traffic && !self.options.flags.brokers.are_given() => {
-                Err(Failure::new("--traffic needs the write rates").next("pass --bootstrap-server"))
             }
             None if self.repair_only => {
                 self.options.run(&self.controllers, Task::Repair, &self.scope, out)
@@ -69,7 +68,7 @@ impl Rebalance {
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Example:
-  quorate broker drain 13 --bootstrap-controller c1:9093 --bootstrap-server b1:9092 --wait
+  quorate broker drain 13 --bootstrap-server b1:9092 --wait
 
 Exit codes: 0 the plan is stored or, with --wait, the brokers are empty; 1 otherwise (see stderr).")]
 pub(crate) struct Drain {
@@ -121,6 +120,15 @@ pub(crate) struct Topic {
 
 #[derive(Debug, clap::Subcommand)]
 enum TopicCommand {
+    /// Lists the topics.
+    List(metadata::Flags),
+    /// Shows the partitions and configs of a topic.
+    Describe {
+        /// The name of the topic.
+        topic: String,
+        #[command(flatten)]
+        flags: metadata::Flags,
+    },
     Elect(super::elect::Elect),
     /// Adds or removes replicas, and spreads them over brokers and racks.
     #[command(after_help = "\
@@ -143,6 +151,10 @@ Exit codes: 0 the plan is stored, or nothing has to move; 1 the command failed (
 impl Topic {
     pub(crate) fn run(&self, out: &mut dyn Write) -> Result<(), Failure> {
         match &self.command {
+            TopicCommand::List(flags) => flags.topics(&self.controllers, None, out),
+            TopicCommand::Describe { topic, flags } => {
+                flags.topics(&self.controllers, Some(topic), out)
+            }
             TopicCommand::Elect(elect) => elect.run(&self.controllers, out),
             TopicCommand::Replicas { topics, factor, options } => options.run(
                 &self.controllers,

@@ -19,8 +19,8 @@ pub(crate) struct Flags {
     /// Print one JSON object instead of text.
     #[arg(long)]
     pub(super) json: bool,
-    /// How long to wait for a leader, for nodes to catch up and for the commit, in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(0..=3600))]
+    /// How long to wait for a leader, for nodes to catch up and for the commit, such as 30 or 5m.
+    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = crate::units::seconds::<u64>(0..=3600))]
     pub(super) timeout: u64,
 }
 

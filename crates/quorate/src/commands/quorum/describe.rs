@@ -43,8 +43,8 @@ pub(crate) struct Args {
     /// and problems in `findings` and `clusterWarnings`.
     #[arg(long)]
     json: bool,
-    /// How long to wait for a leader, in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = clap::value_parser!(u64).range(0..=3600))]
+    /// How long to wait for a leader, such as 30 or 5m.
+    #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = crate::units::seconds::<u64>(0..=3600))]
     timeout: u64,
 }
 

@@ -44,8 +44,8 @@ pub(crate) struct Args {
     /// Print one JSON object instead of text.
     #[arg(long)]
     json: bool,
-    /// How long to wait for each step, in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u64).range(0..=604_800))]
+    /// How long to wait for each step, such as 30 or 5m.
+    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = crate::units::seconds::<u64>(0..=604_800))]
     timeout: u64,
 }
 

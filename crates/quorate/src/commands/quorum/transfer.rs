@@ -29,8 +29,8 @@ pub(crate) struct Args {
     /// Print one JSON object instead of text.
     #[arg(long)]
     json: bool,
-    /// How long to wait for a leader, and for the voter to catch up, in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(0..=600))]
+    /// How long to wait for a leader, and for the voter to catch up, such as 30 or 5m.
+    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = crate::units::seconds::<u64>(0..=600))]
     timeout: u64,
 }
 

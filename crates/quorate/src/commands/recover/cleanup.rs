@@ -40,8 +40,8 @@ pub(super) struct Args {
     /// Change the configs. The brokers then delete what exceeds them.
     #[arg(long)]
     execute: bool,
-    /// How long to wait for a leader, in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(0..=3600))]
+    /// How long to wait for a leader, such as 30 or 5m.
+    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = crate::units::seconds::<u64>(0..=3600))]
     timeout: u64,
     /// Print the result as JSON.
     #[arg(long)]
@@ -50,7 +50,7 @@ pub(super) struct Args {
 
 pub(super) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let plan = PlanFile::read(&RealFs, &args.plan)?;
-    let admin = client::admin(args.controllers.bootstrap()?, args.timeout)?;
+    let admin = client::admin(args.controllers.bootstrap(), args.timeout)?;
     let replay = quorum::read(&admin, Duration::from_secs(args.timeout), &printer())?;
     if replay.end.offset.0 < plan.manifest.start.offset {
         return Err(Failure::new(format!(

@@ -53,7 +53,7 @@ pub(super) struct HostArgs {
     parallel: u8,
     /// Give up on a host that sends nothing for this long.
     #[arg(long, value_name = "SECONDS", default_value_t = 120, requires = "hosts")]
-    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(value_parser = crate::units::seconds::<u64>(1..=u64::MAX))]
     timeout: u64,
 }
 

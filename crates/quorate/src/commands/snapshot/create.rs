@@ -43,11 +43,13 @@ pub(crate) struct Args {
     bootstrap_controller: Option<String>,
     #[command(flatten)]
     security: client::Security,
+    #[command(flatten)]
+    brokers: client::Brokers,
     /// Print one JSON object instead of text.
     #[arg(long)]
     json: bool,
-    /// The maximum time to wait for the snapshot, in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = clap::value_parser!(u64).range(1..=604_800))]
+    /// The maximum time to wait for the snapshot, such as 30 or 5m.
+    #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = crate::units::seconds::<u64>(1..=604_800))]
     timeout: u64,
 }
 
@@ -57,7 +59,9 @@ const OTHERWISE: Duration = Duration::from_secs(5);
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let (controllers, security) = (args.bootstrap_controller.as_slice(), &args.security);
-    let (endpoints, connector) = client::Bootstrap { controllers, security }.resolve()?;
+    let bootstrap = client::Bootstrap { controllers, security, brokers: &args.brokers };
+    let client::Target { controllers: endpoints, connector, .. } =
+        bootstrap.resolve(client::Prefer::Brokers)?;
     let [endpoint] = <[_; 1]>::try_from(endpoints).map_err(|all| {
         let all: Vec<_> = all.iter().map(ToString::to_string).collect();
         Failure::new(format!("one node creates a snapshot, but the default is {}", all.join(",")))

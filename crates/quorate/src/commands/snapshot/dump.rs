@@ -22,7 +22,7 @@ or `control` and `value`; or `unknownType` and `bytes`; or only `bytes`. For a d
 last object has `position` and `damage`.
 
 Examples:
-  quorate snapshot dump DIR/__cluster_metadata-0/00000000000000000208-0000000001.checkpoint
+  quorate snapshot dump 00000000000000000208-0000000001.checkpoint
   quorate snapshot dump --json FILE | jq '.records[] | select(.type == \"TOPIC_RECORD\") | .data'
 
 Exit codes:

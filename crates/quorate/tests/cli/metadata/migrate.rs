@@ -213,7 +213,7 @@ fn old_brokers_and_outdated_configs_are_warnings() {
             ..Default::default()
         })
     };
-    let mut records = vec![version(21), broker(11, 21), broker(12, 25)];
+    let mut records = vec![version(20), broker(11, 20), broker(12, 21)];
     for (name, id) in ["a", "b", "c", "d", "e"].into_iter().zip(1..) {
         let bytes = if name == "a" { "1048576" } else { "1024" };
         records.extend([topic(name, id), topic_config(name, "segment.bytes", bytes)]);
@@ -235,6 +235,15 @@ fn old_brokers_and_outdated_configs_are_warnings() {
         assert!(warnings.contains(expected), "{expected}: {warnings}");
     }
     assert!(!warnings.contains("plugin.token"), "{warnings}");
+    let alias =
+        ["migrate", "check", &home.config(), "--override", "delegation.token.master.key=SECRET"]
+            .map(str::to_owned);
+    let output = quorate(alias);
+    let printed = text(&output.stdout);
+    assert!(
+        !output.status.success() && printed.contains("rename it") && !printed.contains("SECRET"),
+        "{printed}"
+    );
     home.start(&[]);
     wait_until("doctor warns", || {
         let output = quorate(["doctor", "--timeout=1", "--bootstrap-controller", &home.endpoint()]);
