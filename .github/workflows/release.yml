@@ -1,4 +1,4 @@
-# Builds the files and the image of a tag such as v1.2.3, and drafts its release.
+# Builds the files and the image of a tag such as v1.2.3, and drafts its release. It publishes nothing.
 name: release
 on:
   push:
@@ -32,19 +32,18 @@ jobs:
           name: ${{ matrix.runner }}
           path: target/dist
           if-no-files-found: error
-  publish:
+  draft:
     needs: [gate, suite, build]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
-      packages: write
     steps:
       - uses: actions/checkout@v6
         with: {persist-credentials: false}
       - uses: actions/download-artifact@v8
         with: {pattern: ubuntu-*, path: target/dist, merge-multiple: true}
+      - run: cargo install --locked mdbook@0.5.2 && .ci/book
       - run: .ci/release assemble "$GITHUB_REF_NAME"
-      - run: .ci/release upload "$GITHUB_REF_NAME"
+      - run: .ci/release draft "$GITHUB_REF_NAME"
         env:
           GH_TOKEN: ${{ github.token }}
-          IMAGE: ghcr.io/${{ github.repository }}
