@@ -45,6 +45,7 @@ impl Unit {
             duration.as_nanos().div_ceil(unit_ns).try_into().ok()
         };
         text.parse().ok().or_else(|| match self {
+            _ if !text.ends_with(char::is_alphabetic) => None,
             Unit::Bytes => text.parse::<ByteSize>().ok().map(|it| it.0),
             Unit::BytesPerSecond => Unit::Bytes.parse(text.strip_suffix("/s").unwrap_or(text)),
             Unit::Milliseconds => duration(1_000_000),

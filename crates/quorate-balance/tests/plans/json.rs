@@ -42,7 +42,7 @@ fn errors_name_the_value() {
         ("900", "18446744073709551615", "t-1 has write rate 18446744073709551615 (limit"),
         ("repairOnly", "traffic", "unknown field `traffic`"),
         ("writeRate", "lost", "unknown field `lost`"),
-        ("50", "-50", "integer `-50`"),
+        ("50", "-50", "value `-50`"),
         ("50", "18446744073709551615", "t-0 has size 18446744073709551615"),
         (r#""t": 1"#, r#""u": 1"#, "unknown topic u"),
         (r#""t": 1"#, r#""t": 0"#, "factor of topic t is 0"),

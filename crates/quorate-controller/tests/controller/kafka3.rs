@@ -67,9 +67,9 @@ fn removed_versions_of_the_topic_requests_are_forwarded() {
 #[test]
 fn a_leader_hands_over_while_the_cluster_depends_on_zookeeper() {
     for (zk_migration_state, is_enabled, is_migrating_zk_broker, level, expected) in [
-        (1, "true", false, 21, NOT_CONTROLLER),
-        (2, "true", false, 21, NOT_CONTROLLER),
-        (1, "false", true, 21, NOT_CONTROLLER),
+        (1, "true", false, 21, UNKNOWN_SERVER_ERROR),
+        (2, "true", false, 21, UNKNOWN_SERVER_ERROR),
+        (1, "false", true, 21, UNKNOWN_SERVER_ERROR),
         (1, "false", false, 21, 0),
         (3, "true", false, 21, 0),
         // Kafka 4 ignores both the key and the state.

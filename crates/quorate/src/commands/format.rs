@@ -31,9 +31,9 @@ lose the initial features and users of layout 4.4. Kafka 4.4 reads both layouts.
 The oldest node must support the --release-version.
 
 Create SASL/SCRAM users together with the cluster:
-  --add-scram 'SCRAM-SHA-256=[name=alice,password=secret,iterations=8192]'
-  --add-scram 'SCRAM-SHA-512=[name=bob,salt=\"BASE64\",saltedpassword=\"BASE64\"]'
-Other users of the machine can see the command line while the command runs.
+  --add-scram 'SCRAM-SHA-256=[name=al,password=PW,iterations=8192]'
+  --add-scram 'SCRAM-SHA-512=[name=bob,salt=\"S\",saltedpassword=\"P\"]'
+S and P are in Base64. Other users of the machine can see the command line while the command runs.
 
 Exit codes: 0 formatted, or already formatted with -g; 1 formatting failed.")]
 pub(crate) struct Args {

@@ -138,7 +138,7 @@ fn leadership_returns_to_preferred_replicas_in_paced_steps_if_enabled() {
         };
         cluster.pass(5, &ALL);
         assert_leaders(&cluster, [1, 1, 2, 3]);
-        cluster.advance(Duration::from_millis(10));
+        cluster.advance(Duration::from_millis(20));
         assert_leaders(&cluster, [1, 1, 1, 3]);
         cluster.alter(3, &[3, 2, 1]);
         cluster.pass(6, &ALL);

@@ -47,8 +47,9 @@ fn run(stage: &Stage, old: &Release) -> Result<String> {
             run.quorate(&format!(
                 "topic replicas from-zookeeper from-quorate --factor {factor} --yes --wait"
             ))?;
-            run.cluster
-                .wait("the replicas", |it| it.topic("from-zookeeper")[0].isr.len() == factor)?;
+            wait_for("the brokers' ISRs", TIMEOUT, || {
+                Ok(run.clients.degraded_topics()?.filter(|it| it.is_empty() == (factor == 3)))
+            })?;
         }
         Ok(String::new())
     })?;
@@ -153,7 +154,9 @@ impl<'a> Run<'a> {
         stage.step("leave ZooKeeper", || {
             run.cluster.start_controllers()?;
             run.roll_brokers(&migrating)?;
-            run.cluster.wait("the migration", |it| !it.topic("messages").is_empty())?;
+            let mut topics = Command::new(&stage.binary);
+            topics.args(["topic", "list", "--bootstrap-controller", &run.cluster.bootstrap()]);
+            wait_for("the migration", TIMEOUT, || Ok(stdout_of(&mut topics)?.find("messages")))?;
             let (is_ready, report) = migrate_check(&stage.binary, run.cluster.node(1)?, &[])?;
             ensure!(!is_ready && report.to_string().contains("is not finished"), "{report}");
             run.roll_brokers(&broker)?;
