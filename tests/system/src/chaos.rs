@@ -9,6 +9,7 @@ mod faults;
 mod plans;
 mod plant;
 mod schedule;
+mod settle;
 mod site;
 
 use std::fs;
@@ -35,7 +36,7 @@ const FLAGS_FILE: &str = "flags.json";
 const SUMMARY_FILE: &str = "summary.txt";
 
 /// A run of at least this many seconds must include every kind of fault.
-const LONG_RUN_SECONDS: u64 = 1800;
+const LONG_RUN_SECONDS: u64 = 3000;
 
 /// The limit for the start, the last round and the final checks together.
 const OVERTIME: Duration = Duration::from_secs(3600);
@@ -43,7 +44,7 @@ const OVERTIME: Duration = Duration::from_secs(3600);
 /// Flags of `cargo xtask chaos`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// How long to inject faults. From 1800 on, the run must include every kind of fault.
+    /// How long to inject faults. From 3000 on, the run must include every kind of fault.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=86_400))]
     #[arg(default_value = "3600", default_value_if("plant", "true", "30"))]
     duration: u64,
@@ -93,6 +94,9 @@ fn run(stage: &Stage) -> Result<()> {
         true => plant::run(stage, &mut site)?,
         false => {
             stage.step("plans", || site.finish_plans())?;
+            if duration.is_some() {
+                stage.step("settle", || site.settle())?;
+            }
             format!("{} faults in {seconds} s, {}", counts.total(), site.verify(stage)?)
         }
     };

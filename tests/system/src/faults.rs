@@ -61,6 +61,11 @@ pub trait Cluster: Sized + 'static {
     /// Returns the directory that holds a controller's metadata log.
     fn data_dir(&self, id: Self::Id) -> Result<PathBuf>;
 
+    /// Returns the directories that a [`Fault::Disk`] hits. Each of their files is an argument.
+    fn busy_dirs(&self, id: Self::Id) -> Result<Vec<PathBuf>> {
+        Ok(vec![self.data_dir(id)?])
+    }
+
     fn process(&mut self, id: Self::Id) -> Result<&mut Process>;
 
     /// Hands over a process that is about to be ended. Its node counts as stopped from then on.
@@ -204,7 +209,7 @@ impl<'a, C: Cluster> Injector<'a, C> {
             }
             Fault::Disk(how) => {
                 let attach = |&id: &C::Id| {
-                    how.attach(self.cluster.process(id)?.id(), &self.cluster.data_dir(id)?)
+                    how.attach(self.cluster.process(id)?.id(), &self.cluster.busy_dirs(id)?)
                 };
                 let tracers = victims.iter().map(attach).collect::<Result<Vec<_>>>()?;
                 let detach = move |_: &mut C| {

@@ -8,19 +8,25 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 use quorate_admin::{Admin, VoterChange, block_on};
+use quorate_storage::LOG_DIR;
 use quorate_testkit::{Description, End, Process, wait_for};
 
 use super::schedule::Kind::{self, *};
 use super::schedule::{Schedule, State};
 use super::site::{CONTROLLERS, HEAL_AFTER, NEW_BROKER, RECOVERY_TIMEOUT, REPLACE_AFTER, Site};
+use crate::brokers::DISKS;
+use crate::brokers::ledger::PARTITIONS;
 use crate::case::name_of;
 use crate::damage::Damage;
-use crate::faults::{self, Active, Cluster, Counts, Fault};
+use crate::faults::{self, Active, Cluster, Counts, Disk, Fault};
 use crate::network::Cut;
 use crate::random::Random;
 
 /// A number of victims.
 const ALL: usize = usize::MAX;
+
+/// The time in which a half-dead voter is replaced, and a half-dead broker loses its partitions.
+const HALF_DEAD: Duration = Duration::from_secs(45);
 
 /// A fault that has begun, or `None` if it had no suitable node.
 type Begun = Option<Active<Site>>;
@@ -36,6 +42,20 @@ impl Cluster for Site {
 
     fn data_dir(&self, id: i32) -> Result<PathBuf> {
         Ok(self.cluster.node(id)?.data())
+    }
+
+    fn busy_dirs(&self, id: i32) -> Result<Vec<PathBuf>> {
+        if CONTROLLERS.contains(&id) {
+            return Ok(vec![self.data_dir(id)?]);
+        }
+        let names = self
+            .topics
+            .iter()
+            .flat_map(|topic| (0..PARTITIONS).map(move |it| format!("{topic}-{it}")));
+        let dirs = names
+            .chain([LOG_DIR.to_owned()])
+            .flat_map(|name| DISKS.map(|it| self.cluster.disk(id, it).join(&name)));
+        Ok(dirs.filter(|it| it.exists()).collect())
     }
 
     fn process(&mut self, id: i32) -> Result<&mut Process> {
@@ -116,6 +136,11 @@ impl<'a> Injector<'a> {
             }
             thread::sleep(self.millis(0..3000));
         }
+        let (start, period) = (Instant::now(), self.millis(1000..8000));
+        while start.elapsed() < HALF_DEAD && active.iter().any(|(kind, _)| kind.is_half_dead()) {
+            let mut lasting = active.iter().filter(|(kind, _)| kind.is_half_dead());
+            lasting.try_for_each(|(_, fault)| self.faults.sustain(fault, period))?;
+        }
         // The longer faults outlast a broker's session and the lag limit of a replica.
         thread::sleep(self.millis(1000..16_000));
         let mut active = self.faults.random.shuffled(active);
@@ -170,6 +195,16 @@ impl<'a> Injector<'a> {
             Split => (Fault::Partition(Cut::Packets), random.shuffled(site.ids()), 4),
             OneWayPartition => (Fault::OneWayPartition(Cut::Connections), either, 1),
             Refusal => (Fault::Partition(Cut::Refused), either, 1),
+            StalledVoter => (Fault::Disk(random.pick(&[Disk::Slow, Disk::Hung])), voters, 1),
+            StalledBroker => (Fault::Disk(random.pick(&[Disk::Slow, Disk::Hung])), brokers, 1),
+            FailedVoterDisk => (Fault::Disk(random.pick(&[Disk::Full, Disk::Failed])), voters, 1),
+            FailedBrokerDisk => (Fault::Disk(random.pick(&[Disk::Full, Disk::Failed])), brokers, 1),
+            CrashLoop => (Fault::CrashLoop, if random.one_in(2) { voters } else { brokers }, 1),
+            IsolatedLeader => {
+                let others =
+                    Vec::from_iter(site.brokers.iter().copied().filter(|it| *it != broker));
+                return faults::cut(&[[&others, &[broker]]], Cut::Connections).map(Some);
+            }
             JavaJoins | JavaLeaves => return self.switch(kind == JavaJoins, voters).map(Some),
             JavaLeads | Transfer => return self.transfer(kind == JavaLeads, &voters, quorum),
             AddVoter | RemoveVoter => return self.change_voters(kind == AddVoter, &voters, quorum),
@@ -182,6 +217,9 @@ impl<'a> Injector<'a> {
     fn begin_on(&mut self, fault: Fault, victims: &[i32]) -> Result<Begun> {
         if !matches!(fault, Fault::Partition(_) | Fault::OneWayPartition(_)) {
             self.taken.extend(victims);
+        }
+        if matches!(fault, Fault::Disk(Disk::Full | Disk::Failed)) {
+            victims.iter().try_for_each(|&id| self.site().expect_disk_failure(id))?;
         }
         (!victims.is_empty()).then(|| self.faults.begin(fault, victims)).transpose()
     }

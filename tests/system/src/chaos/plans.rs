@@ -86,14 +86,18 @@ impl Site {
         Ok(wait_for("the plan's state", RECOVERY_TIMEOUT, || self.attempt("moves"))?["plan"].take())
     }
 
+    pub(super) fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(&self.binary);
+        command.args(line.split(' '));
+        command.args(["--bootstrap-controller", &self.cluster.bootstrap()]);
+        command.arg("--command-config").arg(self.cluster.dir().join("clients.properties"));
+        command
+    }
+
     /// Runs a command. Returns `None` after an orderly failure, which an election can cause.
     fn attempt(&mut self, line: &str) -> Result<Option<Value>> {
         self.cluster.check()?;
-        let mut command = Command::new(&self.binary);
-        command.args(line.split(' ')).arg("--json");
-        command.args(["--bootstrap-controller", &self.cluster.bootstrap()]);
-        command.arg("--command-config").arg(self.cluster.dir().join("clients.properties"));
-        let output = run(&mut command, RECOVERY_TIMEOUT)?;
+        let output = run(self.command(line).arg("--json"), RECOVERY_TIMEOUT)?;
         if output.status.code() == Some(1) {
             println!("chaos: `{line}` failed: {}", String::from_utf8_lossy(&output.stderr).trim());
             thread::sleep(Duration::from_secs(2));

@@ -46,6 +46,16 @@ pub(super) enum Kind {
     OneWayPartition,
     /// A node and the others refuse each other's connections, as if they had died.
     Refusal,
+    /// A slow or hung disk. This kind and the following ones leave a node half dead.
+    StalledVoter,
+    StalledBroker,
+    /// A full or failed disk.
+    FailedVoterDisk,
+    FailedBrokerDisk,
+    /// Of a voter or a broker.
+    CrashLoop,
+    /// Only the other brokers cannot connect to a broker.
+    IsolatedLeader,
 }
 
 use Kind::*;
@@ -80,10 +90,14 @@ impl Kind {
         self <= Transfer
     }
 
+    pub(super) fn is_half_dead(self) -> bool {
+        self >= StalledVoter
+    }
+
     fn is_possible(self, state: State) -> bool {
         match self {
             // Java has no protection against lost data.
-            JavaJoins | DeletedQuorumState => state.java_controllers == 0,
+            JavaJoins | DeletedQuorumState | FailedVoterDisk => state.java_controllers == 0,
             // A removal by hand can coincide with an automatic one, which leaves two voters.
             DamagedDisk => state.java_controllers == 0 && state.voters >= 3,
             // With more voters, no spare is needed.
@@ -101,13 +115,14 @@ impl Kind {
         let either = |a: &[Kind], b: &[Kind]| {
             (a.contains(&self) && b.contains(&other)) || (b.contains(&self) && a.contains(&other))
         };
-        let partitions = [ControllerIsolation, BrokerIsolation, Split, OneWayPartition, Refusal];
+        let partitions =
+            [ControllerIsolation, BrokerIsolation, Split, OneWayPartition, Refusal, IsolatedLeader];
         let changes = [AddVoter, RemoveVoter, DeadVoter];
         self == other
             || (self.comes_first() && other.comes_first())
             || either(&partitions, &partitions)
             || either(&changes, &changes)
-            || either(&[JavaJoins], &[DamagedDisk, DeletedQuorumState])
+            || either(&[JavaJoins], &[DamagedDisk, DeletedQuorumState, FailedVoterDisk])
             // A repair needs an undamaged majority in every voter set that can take effect.
             || either(&[DamagedDisk], &changes)
     }
@@ -181,12 +196,12 @@ mod tests {
     }
 
     #[test]
-    fn thirty_rounds_have_every_kind_and_lose_no_data_beside_java() {
+    fn forty_rounds_have_every_kind_and_lose_no_data_beside_java() {
         for seed in 0..500 {
             let (mut schedule, mut counts) = (Schedule::timed(Duration::MAX), Kind::counts());
             let mut random = Random::new(seed);
             let mut state = State { voters: 3, java_voters: 0, java_controllers: 0 };
-            for _ in 0..30 {
+            for _ in 0..40 {
                 // The pool removes surplus voters in a quiet period.
                 state.voters = random.pick(&[3, state.voters]);
                 let round = schedule.next_round(state, &mut random);

@@ -115,12 +115,13 @@ impl Specs {
     }
 }
 
-/// Returns the properties for spares and healing.
+/// Returns the properties for spares, healing and the failover from impaired brokers.
 fn automation() -> String {
     let pool = network::NODES.map(|id| format!("{id}@{}", network::raft_address(id))).join(",");
     format!(
         "quorate.voters.pool={pool}\nquorate.voters.count=3\n\
-         quorate.voters.replace.after.ms={}\nquorate.broker.heal.after.ms={}\n",
+         quorate.voters.replace.after.ms={}\nquorate.broker.heal.after.ms={}\n\
+         quorate.broker.impaired.failover.enable=true\nreplica.lag.time.max.ms=10000\n",
         REPLACE_AFTER.as_millis(),
         HEAL_AFTER.as_millis()
     )
@@ -210,6 +211,11 @@ impl Site {
         self.close_log(id)?;
         self.damaged.insert(id);
         how.apply(&self.cluster.node(id)?.log_dir(), &mut random.0)
+    }
+
+    /// Checks the log of a node whose disk is about to fail. The errors that follow are expected.
+    pub(super) fn expect_disk_failure(&mut self, id: i32) -> Result<()> {
+        self.close_log(id)
     }
 
     /// Starts a stopped node.

@@ -1,7 +1,7 @@
 //! Faults of a running process's disk. strace injects them at its system calls, so they need no hook
 //! in the program, and end when strace does.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -19,8 +19,8 @@ pub enum Disk {
 }
 
 impl Disk {
-    /// Applies the fault to the files that are now below `dir`, until the result is dropped.
-    pub(super) fn attach(self, pid: u32, dir: &Path) -> Result<Process> {
+    /// Applies the fault to the files that are now below `dirs`, until the result is dropped.
+    pub(super) fn attach(self, pid: u32, dirs: &[PathBuf]) -> Result<Process> {
         let (calls, effect) = match self {
             Disk::Slow => ("write,writev,fsync,fdatasync", "delay_enter=3500ms"),
             Disk::Hung => (WRITES, "delay_enter=2000s"),
@@ -31,7 +31,7 @@ impl Disk {
         strace.args(["-f", "-o", "/dev/null", "-p", &pid.to_string()]);
         strace.args([format!("--trace={calls}"), format!("--inject={calls}:{effect}")]);
         let mut find = Command::new("find");
-        for path in stdout_of(find.arg(dir).arg("-ignore_readdir_race"))?.lines() {
+        for path in stdout_of(find.args(dirs).arg("-ignore_readdir_race"))?.lines() {
             strace.args(["-P", path]);
         }
         let log: PathBuf = tempfile::NamedTempFile::new()?.keep()?.1;
