@@ -132,6 +132,9 @@ fn check(endpoint: &Endpoint, code: i16) -> Result<()> {
     match ErrorCode(code) {
         ErrorCode::NONE => Ok(()),
         ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Err(Error::unauthorized(message)),
+        ErrorCode::MISMATCHED_ENDPOINT_TYPE => {
+            Err(ErrorKind::Rejected.error(format!("{endpoint} is a controller, not a broker")))
+        }
         _ => Err(ErrorKind::Rejected.error(message)),
     }
 }

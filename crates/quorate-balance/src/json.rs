@@ -100,8 +100,8 @@ impl TryFrom<Number> for Bytes {
     type Error = String;
 
     fn try_from(number: Number) -> Result<Bytes, String> {
-        let whole = number.as_f64().filter(|it| it.fract() == 0.0 && (0.0..1e19).contains(it));
-        number.as_u64().or(whole.map(|it| it as u64)).map(Bytes).ok_or_else(|| {
+        let whole = number.as_f64().and_then(|it| it.to_string().parse().ok());
+        number.as_u64().or(whole).map(Bytes).ok_or_else(|| {
             format!(
                 "invalid value `{number}`, expected a writeRate, size or capacity in whole bytes"
             )

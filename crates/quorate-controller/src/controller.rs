@@ -106,10 +106,11 @@ impl Controller {
     /// # Errors
     /// A record does not decode, or the `metadata.version` is missing or unknown.
     pub fn set_bootstrap_records(&mut self, records: &[Bytes]) -> Result<(), BootstrapError> {
-        self.activation.bootstrap = Ok(match records {
+        let records = match records {
             [] => BootstrapRecords::of(LATEST_PRODUCTION),
             _ => BootstrapRecords::new(records, configs::static_min_insync_replicas(&self.config))?,
-        });
+        };
+        self.activation.bootstrap = crate::kafka3::check_bootstrap(&self.config, records);
         Ok(())
     }
 

@@ -2,6 +2,7 @@
 
 use bytes::{BufMut as _, Bytes};
 use quorate_metadata::Metadata;
+use quorate_metadata::bootstrap::BootstrapRecords;
 use quorate_wire::Message as _;
 use quorate_wire::message::{ApiKey, CreateTopicsResponse};
 
@@ -35,6 +36,21 @@ pub(crate) fn needs_zookeeper(config: &ControllerConfig, metadata: &Metadata) ->
         && (has_only_kafka_3(metadata) || metadata.brokers().next().is_none())
         && (config.expects_zookeeper
             || metadata.brokers().any(|it| it.record().is_migrating_zk_broker))
+}
+
+/// Refuses to begin a log that awaits ZooKeeper's metadata. Kafka could no longer migrate into it.
+pub(crate) fn check_bootstrap(
+    config: &ControllerConfig,
+    records: BootstrapRecords,
+) -> Result<BootstrapRecords, String> {
+    if config.expects_zookeeper && LEVELS.contains(&records.metadata_version().level()) {
+        return Err(
+            "zookeeper.metadata.migration.enable is set, and only Kafka 3.9 controllers can \
+                    begin a migration from ZooKeeper"
+                .to_owned(),
+        );
+    }
+    Ok(records)
 }
 
 /// Checks a topic config by the rules of Kafka 3.9, if those are more lenient.

@@ -19,6 +19,8 @@ const KAFKA_3_9: i16 = 21;
 const REPAIR: &str = "see `quorate log verify`, and repair this node before you stop any other";
 const RAISE_VERSION: &str =
     "with Kafka 3.9, raise metadata.version to 3.3-IV3 or later first (kafka-features.sh upgrade)";
+const FINISH_MIGRATION: &str = "finish the migration with Kafka 3.9: once all brokers run in KRaft \
+    mode, restart its controllers without zookeeper.metadata.migration.enable";
 const INSECURE: &str = "correct this first: Quorate may not admit the same clients as Java";
 const KEEP_KAFKA: &str = "keep Apache Kafka's controllers until a Quorate release supports it";
 
@@ -81,9 +83,14 @@ fn dry_run(
     let replay = files::read(node.disk(), dir, progress, &mut |image| {
         problem = node.controller().check_activation(image).err().map(|reason| {
             let is_old = image.metadata_version().is_none_or(|v| v < MetadataVersion::levels().0);
+            let step = match is_old {
+                _ if reason.contains("ZooKeeper") => FINISH_MIGRATION,
+                true => RAISE_VERSION,
+                false => KEEP_KAFKA,
+            };
             Problem {
                 message: format!("this node could not act as the controller: {reason}"),
-                next_step: if is_old { RAISE_VERSION } else { KEEP_KAFKA }.to_owned(),
+                next_step: step.to_owned(),
             }
         });
     });
@@ -219,11 +226,7 @@ impl Report {
             self.problem(format!("Quorate does not support level {level} of feature {name}"), step);
         }
         if metadata.has_unfinished_zk_migration() {
-            self.problem(
-                "the migration from ZooKeeper is not finished",
-                "once all brokers run in KRaft mode, restart the Kafka 3.9 controllers without \
-                 zookeeper.metadata.migration.enable",
-            );
+            self.problem("the migration from ZooKeeper is not finished", FINISH_MIGRATION);
         }
     }
 

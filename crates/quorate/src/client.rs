@@ -166,10 +166,22 @@ impl Bootstrap<'_> {
                         .collect::<Result<_, _>>()?,
                     None => from_file()?,
                 };
+                if let Some(first) = controllers.first().filter(|_| has_brokers) {
+                    note(&format!(
+                        "using the controllers at {first}, from {CONTROLLERS_VARIABLE} or {CONFIG_VARIABLE}"
+                    ));
+                }
             }
         }
-        if controllers.is_empty() && has_brokers {
+        if let Some(config) = config.filter(|_| controllers.is_empty() && !has_brokers) {
+            brokers.bootstrap_server.extend(config.brokers()?.iter().map(Endpoint::to_string));
+        }
+        if controllers.is_empty() && !brokers.bootstrap_server.is_empty() {
             controllers = brokers.find_controllers(&connector)?;
+        } else if prefer == Prefer::Brokers && brokers.are_given() && !controllers.is_empty() {
+            note(
+                "warning: the controllers are known, so --bootstrap-server and --broker-config are ignored",
+            );
         }
         if controllers.is_empty() {
             return Err(Failure::new("--bootstrap-controller is required")

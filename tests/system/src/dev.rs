@@ -73,7 +73,8 @@ fn as_a_test_cluster(stage: &Stage, release: &Release) -> Result<String> {
             Ok(Some(serde_json::from_str(&lines.recv_timeout(TIMEOUT)?)?).filter(holds))
         })
     };
-    let status = wait("readiness", |it| it["ready"] == true)?;
+    let status =
+        wait("readiness", |it| it["ready"] == true && it["brokers"][3]["leaderships"] == 3)?;
     let added = &status["brokers"][3];
     ensure!(added["replicas"] == 9, "{status}");
     for line in
@@ -95,7 +96,10 @@ fn as_a_test_cluster(stage: &Stage, release: &Release) -> Result<String> {
 
     stdout_of(Command::new("kill").args(["-KILL", &added["pid"].to_string()]))?;
     let kill = wait("the report", |it| it["kills"][0]["brokerId"] == 14)?["kills"][0].take();
-    ensure!(kill["longestWaitMs"].is_u64() && kill["failedMessages"] == 0, "{kill}");
+    // The session must expire first, and a slow machine only adds to that.
+    let is_measured =
+        ["fencedAfterMs", "longestWaitMs"].iter().all(|it| kill[it].as_u64() > Some(1000));
+    ensure!(is_measured && kill["failedMessages"] == 0, "{kill}");
     ensure!(early_fencings(stage)? == 1, "--no-early-fencing had no effect");
     dev.send_line("start")?;
     wait("the restart", |it| it["brokers"][3]["state"] == "active")?;

@@ -14,8 +14,8 @@ use crate::turn::Turn;
 /// old leaders have already stopped. So a rebalance moves few leaderships per pause.
 const REBALANCE_LEADERSHIPS: usize = 50;
 const REBALANCE_PAUSE: Duration = Duration::from_millis(500);
-/// A larger rebalance moves more at a time, so that it has at most this many pauses.
-const MAX_REBALANCE_PAUSES: usize = 240;
+/// After this many pauses, the number grows by that fraction per pause, so a large rebalance ends too.
+const STEADY_PAUSES: usize = 60;
 
 /// The schedule and progress of all passes.
 pub(crate) struct Sweeps {
@@ -26,8 +26,8 @@ pub(crate) struct Sweeps {
     reassigning: Sweep,
     /// Runs periodically with `auto.leader.rebalance.enable`.
     preferred: Sweep,
-    /// The leaderships that the current rebalance moves per pause.
-    quota: usize,
+    /// The leaderships that the current rebalance has moved.
+    rebalanced: usize,
 }
 
 #[derive(Default)]
@@ -56,7 +56,7 @@ impl Sweeps {
             leaderless: resumed(PartitionSet::Leaderless),
             reassigning: resumed(PartitionSet::Reassigning),
             preferred: at(config.auto_leader_rebalance_enable.then_some(rebalance)),
-            quota: REBALANCE_LEADERSHIPS,
+            rebalanced: 0,
         }
     }
 
@@ -118,9 +118,8 @@ impl Sweeps {
 
     fn rebalance(&mut self, turn: &Turn<'_, '_>, updater: &mut Updater<'_, '_, '_>) {
         let (now, latest, config) = (turn.now(), turn.latest(), turn.config());
-        let least = self.preferred.cursor.map_or(REBALANCE_LEADERSHIPS, |_| self.quota);
-        self.quota =
-            latest.summary().imbalanced_partition_count().div_ceil(MAX_REBALANCE_PAUSES).max(least);
+        let before = self.preferred.cursor.map_or(0, |_| self.rebalanced);
+        let quota = REBALANCE_LEADERSHIPS.max(before / STEADY_PAUSES);
         let (mut rest, mut last, mut moved) = (latest.partitions(self.preferred.cursor), None, 0);
         for partition in rest.by_ref().take(config.step_partitions.max(1)) {
             last = Some(partition.id());
@@ -128,11 +127,12 @@ impl Sweeps {
                 let target = Target { election: Election::Preferred, ..Target::default() };
                 moved += usize::from(updater.change(partition, target).is_some());
             }
-            if moved == self.quota {
+            if moved == quota {
                 break;
             }
         }
-        let next_step = now + REBALANCE_PAUSE.mul_f64(moved as f64 / self.quota as f64);
+        self.rebalanced = before + moved;
+        let next_step = now + REBALANCE_PAUSE.mul_f64(moved as f64 / quota as f64);
         let next_pass = now + config.leader_imbalance_check_interval;
         self.preferred.advance(rest.next().and(last), next_step, Some(next_pass));
     }

@@ -78,7 +78,13 @@ fn a_leader_hands_over_while_the_cluster_depends_on_zookeeper() {
         let mut h = Harness::with(&[("metadata.version", 21)], |it| {
             it.report("zookeeper.metadata.migration.enable", is_enabled)
         });
+        assert_eq!(h.state().metadata_version().is_none(), is_enabled == "true");
         h.inherit(&[
+            MetadataRecord::FeatureLevel(FeatureLevelRecord {
+                name: "metadata.version".into(),
+                feature_level: 21,
+                ..Default::default()
+            }),
             MetadataRecord::RegisterBroker(RegisterBrokerRecord {
                 is_migrating_zk_broker,
                 ..supporting(1, level)

@@ -66,7 +66,7 @@ pub fn full_brokers(layout: &Layout) -> Option<String> {
         let capacity = broker.capacity.filter(|_| broker.state == BrokerState::Active);
         capacity.is_some_and(|all| {
             let free =
-                ((u128::from(all) * 85 / 100) as u64).saturating_sub(loads[&broker.id].bytes);
+                (all / 100 * 85 + all % 100 * 85 / 100).saturating_sub(loads[&broker.id].bytes);
             let others = layout
                 .partitions
                 .iter()

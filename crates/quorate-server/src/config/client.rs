@@ -20,7 +20,8 @@ pub struct ClientConfig(Properties);
 impl ClientConfig {
     /// Reads the file, and applies its config providers.
     pub fn read(file: &Path) -> Result<ClientConfig, Error> {
-        const NEXT: &str = "pass a client's or a node's properties file with --command-config";
+        const NEXT: &str =
+            "pass a client's or a node's properties file with --command-config or --broker-config";
         Properties::read_as(file, &[], NEXT).map(ClientConfig)
     }
 
@@ -58,6 +59,11 @@ impl ClientConfig {
         all.extend(quorum::static_voters(&self.0)?.into_iter().map(|(_, endpoint)| endpoint));
         all.retain(|endpoint| seen.insert(endpoint.to_string()));
         if all.is_empty() { quorum::addresses(&self.0, "bootstrap.controllers") } else { Ok(all) }
+    }
+
+    /// Returns a client's `bootstrap.servers`.
+    pub fn brokers(&self) -> Result<Vec<Endpoint>, Error> {
+        quorum::addresses(&self.0, "bootstrap.servers")
     }
 
     /// See [`client_kerberos_environment`].

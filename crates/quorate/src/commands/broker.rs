@@ -101,7 +101,9 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
         Command::Drain(drain) => drain.run(&args.controllers, out),
         Command::Undrain(change) => change.for_each(&admin(&change.flags)?, tasks::undrain, out),
         Command::Demote(change) => {
-            change.for_each(&admin(&change.flags)?, demote, out)?;
+            let admin = admin(&change.flags)?;
+            change.check_list(&admin)?;
+            change.for_each(&admin, demote, out)?;
             if change.ids.len() > 1 {
                 note(
                     "before you stop several brokers at once, pass them all to `quorate broker can-stop`",
@@ -115,6 +117,22 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
 }
 
 impl Change {
+    /// Refuses a list with a mistyped id, before the first broker changes.
+    fn check_list(&self, admin: &Admin) -> Result<(), Failure> {
+        if self.ids.len() == 1 {
+            return Ok(());
+        }
+        let view = block_on(admin.brokers())?.view;
+        let is_complete = usize::try_from(view.broker_count) == Ok(view.brokers.len());
+        match self.ids.iter().find(|id| view.brokers.iter().all(|it| it.broker_id != **id)) {
+            Some(id) if is_complete => {
+                Err(Failure::new(format!("broker {id} is not registered; nothing was changed"))
+                    .next("`quorate broker list` shows the brokers"))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Changes one broker after the other, until one fails.
     fn for_each(
         &self,

@@ -108,9 +108,9 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     };
     let release =
         if kafka.as_ref().is_some_and(|it| it.version.0 < 4) { "3.9" } else { cluster::RELEASE };
-    let mut cluster = Cluster::prepare(dir, args.spares.into(), release, &settings(args))?;
-    let mut brokers =
-        kafka.map(|it| Brokers::prepare(it, &cluster, args.brokers.into())).transpose()?;
+    let count = kafka.as_ref().map_or(0, |_| brokers::existing(dir).max(args.brokers.into()));
+    let mut cluster = Cluster::prepare(dir, args.spares.into(), release, &settings(args, count))?;
+    let mut brokers = kafka.map(|it| Brokers::prepare(it, &cluster, count)).transpose()?;
     let first = cluster.first_line(brokers.as_ref().map(Brokers::addresses).as_deref());
     say(out, if args.json { &first.json } else { &first.text })?;
     // The children die with the thread that starts them: all of this happens on the main thread.
@@ -125,12 +125,12 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     shown
 }
 
-fn settings(args: &Args) -> String {
+fn settings(args: &Args, brokers: usize) -> String {
     let mut lines = String::new();
-    if args.brokers > 0 {
+    if brokers > 0 {
         // A restarted broker soon leads again, so that the next kill has the same effect.
         lines += "leader.imbalance.check.interval.seconds=5\n";
-        lines += &format!("default.replication.factor={}\n", args.brokers.min(3));
+        lines += &format!("default.replication.factor={}\n", brokers.min(3));
     }
     if args.no_early_fencing {
         lines += "quorate.broker.early.fencing.enable=false\n";

@@ -43,7 +43,7 @@ pub(crate) struct Args {
     /// Print one JSON object.
     #[arg(long)]
     json: bool,
-    /// How long to wait for a problem to pass, such as an election, such as 30 or 5m.
+    /// How long to wait for an election or another brief problem to pass, such as 30 or 5m.
     #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = crate::units::seconds::<u64>(0..=3600))]
     timeout: u64,
 }

@@ -26,9 +26,9 @@ In a static quorum (controller.quorum.voters), a replacement disk needs --repair
 Never repeat --standalone or --initial-controllers on a replacement disk: the node
 would vote with an empty log, which can lose metadata or create a second cluster.
 
-If the quorum includes Kafka 4.0 to 4.3, use --layout 4.0 on every node. Those releases
+If the quorum includes Kafka 3.9 to 4.3, use --layout 4.0 on every node. Those releases
 lose the initial features and users of layout 4.4. Kafka 4.4 reads both layouts.
-The oldest node must support the --release-version.
+The oldest node must support the --release-version, so Kafka 3.9 needs --release-version 3.9.
 
 Create SASL/SCRAM users together with the cluster:
   --add-scram 'SCRAM-SHA-256=[name=al,password=PW,iterations=8192]'
@@ -63,7 +63,7 @@ pub(crate) struct Args {
     /// The initial level of a feature. Can be repeated.
     #[arg(short, long, value_name = "NAME=LEVEL")]
     feature: Vec<String>,
-    /// The directory layout. Use 4.0 if the quorum includes Kafka 4.0 to 4.3.
+    /// The directory layout. Use 4.0 if the quorum includes Kafka 3.9 to 4.3.
     #[arg(
         long,
         value_enum,
@@ -79,7 +79,7 @@ pub(crate) struct Args {
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 enum Layout {
-    /// Kafka 4.0 to 4.3: the initial records are in `bootstrap.checkpoint`, in every log directory.
+    /// Kafka 3.9 to 4.3: the initial records are in `bootstrap.checkpoint`, in every log directory.
     #[value(name = "4.0")]
     V4_0,
     /// Kafka 4.4: the initial records are in the 0-0 checkpoint of controllers.

@@ -72,7 +72,7 @@ enum Command {
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let mut cluster = Cluster::connect(&args.controllers, args.flags.timeout)?;
-    if cluster.brokers.are_given() {
+    if !cluster.brokers.endpoints()?.is_empty() {
         let metadata = cluster.metadata()?;
         cluster.brokers.check_same_cluster(&metadata)?;
     }

@@ -409,5 +409,9 @@ fn guessed_verbs_work_with_the_controllers_of_a_client_file() {
     // The default must not stand in for the cluster that the command line names.
     let absent = format!("--bootstrap-server 127.0.0.1:{}", quorate_testkit::free_port().unwrap());
     assert!(refusal(&run(&format!("broker demote 11 {absent}"))).contains("through a broker"));
-    success(&run(&format!("moves cancel {absent}")));
+    let output = run(&format!("moves cancel {absent}"));
+    assert!(output.status.success() && text(&output.stderr).contains("no broker responds"));
+    assert!(refusal(&run("broker demote 11 99")).contains("nothing was changed"));
+    std::fs::write(&file, format!("bootstrap.servers={}", cluster.bootstrap())).unwrap();
+    success(&run("topic list"));
 }

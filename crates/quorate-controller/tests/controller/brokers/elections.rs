@@ -212,16 +212,27 @@ fn a_requested_unclean_election_overrides_the_topic_config() {
 
 #[test]
 fn only_an_automatic_rebalance_is_paced() {
-    for (count, first_step) in [(50, 50), (51, 50), (300, 50), (12_001, 51)] {
+    for count in [50, 51, 300] {
         let mut c = Cluster::with(33, true, |it| {
             it.leader_imbalance_check_interval = Duration::from_secs(1)
         });
         c.create(1, vec![partition(&[1, 2], &[2, 1]); count]);
         c.advance(Duration::from_millis(1400));
-        assert_eq!(c.latest().leader_count(1), first_step);
+        assert_eq!(c.latest().leader_count(1), 50);
         c.advance(Duration::from_millis(500));
-        assert_eq!(c.latest().leader_count(1), count.min(2 * first_step));
+        assert_eq!(c.latest().leader_count(1), count.min(100));
         c.call(&ElectLeadersRequest { topic_partitions: None, ..Default::default() });
         assert_eq!(c.latest().leader_count(1), count);
     }
+}
+
+#[test]
+fn a_large_rebalance_speeds_up() {
+    let mut c =
+        Cluster::with(33, true, |it| it.leader_imbalance_check_interval = Duration::from_secs(1));
+    c.create(1, vec![partition(&[1, 2], &[2, 1]); 5000]);
+    c.pass(30, &ALL);
+    assert_eq!(c.latest().leader_count(1), 2950);
+    c.pass(17, &ALL);
+    assert_eq!(c.latest().leader_count(1), 5000);
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::process::ExitStatusExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use quorate_admin::Admin;
@@ -102,7 +102,7 @@ pub(super) struct Row {
 }
 
 impl Brokers {
-    /// Formats at least `count` brokers. None of an earlier run is dropped, because it has replicas.
+    /// Configures and formats the brokers. They start once the controllers respond.
     pub(super) fn prepare(
         kafka: Kafka,
         cluster: &Cluster,
@@ -116,9 +116,7 @@ impl Brokers {
             ))
             .next("change KAFKA_HOME, or specify another directory with --dir"));
         }
-        let existing =
-            (FIRST_ID..).take(MAX_BROKERS.into()).take_while(|id| home(cluster, *id).exists());
-        let count = existing.count().max(count);
+
         let mut brokers = Brokers {
             kafka,
             all: Vec::new(),
@@ -141,8 +139,8 @@ impl Brokers {
     }
 
     fn add(&mut self, cluster: &Cluster) -> Result<(), Failure> {
-        let id = FIRST_ID + self.all.len() as i32;
-        let home = home(cluster, id);
+        let id = self.all.last().map_or(FIRST_ID, |it| it.id + 1);
+        let home = home(&cluster.dir, id);
         // The ports of stopped nodes look free.
         let taken =
             Vec::from_iter(self.all.iter().map(|it| it.port).chain(cluster.ports.iter().copied()));
@@ -223,8 +221,10 @@ impl Brokers {
                 return self.add(cluster).and_then(|()| self.start_from(self.all.len() - 1));
             }
             Action::Rebalance if self.rebalance.pid().is_some() => "the rebalance is still running",
-            Action::Rebalance if self.all.iter().any(|it| it.epoch.is_none()) => {
-                "a rebalance needs all brokers to be active"
+            Action::Rebalance
+                if self.all.iter().any(|it| it.process.pid().is_some() && it.epoch.is_none()) =>
+            {
+                "a broker is still starting"
             }
             Action::Rebalance => {
                 let mut command = process::quorate()?;
@@ -302,7 +302,9 @@ impl Brokers {
             let Broker { id, process, epoch, .. } = &mut self.all[index];
             if !process.has_just_ended() {
                 continue;
-            } else if process.status.and_then(|it| it.signal()) == Some(Signal::KILL.as_raw()) {
+            } else if self.producer.is_some()
+                && process.status.and_then(|it| it.signal()) == Some(Signal::KILL.as_raw())
+            {
                 self.events.push(format!("broker {id} was killed with SIGKILL"));
                 self.measure(index, now_ms());
             } else {
@@ -408,8 +410,13 @@ impl Broker {
     }
 }
 
-fn home(cluster: &Cluster, id: i32) -> PathBuf {
-    cluster.dir.join(format!("broker{id}"))
+/// Counts the brokers of earlier runs. None is dropped, because it can have replicas.
+pub(super) fn existing(dir: &Path) -> usize {
+    (FIRST_ID..).take(MAX_BROKERS.into()).take_while(|id| home(dir, *id).exists()).count()
+}
+
+fn home(dir: &Path, id: i32) -> PathBuf {
+    dir.join(format!("broker{id}"))
 }
 
 fn is_in_sync(metadata: &Metadata) -> bool {

@@ -223,7 +223,7 @@ impl Cluster {
     /// Returns the status pages, the variable for other commands, and how to attach a first broker.
     pub(super) fn instructions(&self, has_brokers: bool) -> String {
         let (pages, addresses) = (self.status_pages().join(" "), self.addresses());
-        let text = format!("Status: {pages}\nexport QUORATE_BOOTSTRAP_CONTROLLER={addresses}");
+        let text = format!("export QUORATE_BOOTSTRAP_CONTROLLER={addresses}\nStatus: {pages}");
         if has_brokers { text } else { format!("{text}\n{}", self.broker.instructions()) }
     }
 

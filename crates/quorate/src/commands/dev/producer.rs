@@ -56,7 +56,7 @@ pub(super) struct Outcome {
 }
 
 pub(super) fn now_ms() -> u64 {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX)
 }
 
 impl Producer {

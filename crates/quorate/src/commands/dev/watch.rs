@@ -31,7 +31,9 @@ impl Watch {
                     && metadata.brokers().filter(|it| it.is_active()).count() >= brokers
                 {
                     // The next reading shows whether it has worked.
-                    let _ = block_on(admin.send_to_controller(&creation(brokers.min(3) as i16)));
+                    let _ = block_on(
+                        admin.send_to_controller(&creation(brokers.try_into().unwrap_or(3).min(3))),
+                    );
                 }
                 sender.send(metadata.map(|it| (now_ms(), it))).ok()
             })

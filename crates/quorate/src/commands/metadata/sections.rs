@@ -95,7 +95,7 @@ impl<'a> View<'a> {
             None => replay.metadata().topics(None).collect(),
             Some(name) => vec![replay.metadata().topic_by_name(name).ok_or_else(|| {
                 Failure::new(format!("topic {name} does not exist"))
-                    .next("omit --topic to list the topics")
+                    .next("`quorate topic list` and `quorate metadata topics` list the topics")
             })?],
         };
         if filter.is_set() {

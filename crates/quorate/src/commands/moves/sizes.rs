@@ -60,7 +60,13 @@ impl Brokers {
         let brokers = block_on(async {
             Ok(tokio::time::timeout(CHECK_TIMEOUT, log_dirs::brokers(&connector, &bootstrap)).await)
         })?;
-        check_registered(metadata, &brokers.ok().and_then(Result::ok).unwrap_or_default())
+        let Ok(Ok(brokers)) = brokers else {
+            note(
+                "warning: no broker responds, so it is not known whether they belong to these controllers",
+            );
+            return Ok(());
+        };
+        check_registered(metadata, &brokers)
     }
 
     /// Connects to the unfenced brokers, and reads their disks once.

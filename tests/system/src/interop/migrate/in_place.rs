@@ -43,7 +43,9 @@ pub(super) fn run(
     let builder = stage.builder().static_voters(quorum == Quorum::Static);
     let builder = builder.properties(AUTHORIZER).properties(SNAPSHOTS);
     let builder = builder.controllers(CONTROLLERS.map(|_| java.clone()));
-    let mut cluster = KafkaCluster::new(release, builder.start()?);
+    // The admin client of 3.9 sends few kinds of request directly to a controller.
+    let clients = Release::install(release.version().max(VERSIONS[2]))?;
+    let mut cluster = KafkaCluster::new(&clients, builder.start()?);
     let spec = NodeSpec::broker(release, brokers.len().try_into()?).properties(AUTHORIZER);
     // The other runs follow the runbook for `quorate run`.
     let uses_launcher = quorum == Quorum::Dynamic && release.version() == VERSIONS[0];

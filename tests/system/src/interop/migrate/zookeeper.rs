@@ -152,6 +152,8 @@ impl<'a> Run<'a> {
         }
         let mut run = Run { stage, clients: cluster.start_clients("start-messages")?, cluster };
         stage.step("leave ZooKeeper", || {
+            let (is_ready, report) = migrate_check(&stage.binary, run.cluster.node(1)?, &[])?;
+            ensure!(!is_ready && report.to_string().contains("begin a migration"), "{report}");
             run.cluster.start_controllers()?;
             run.roll_brokers(&migrating)?;
             let mut topics = Command::new(&stage.binary);
