@@ -1,5 +1,6 @@
 //! Passes over many partitions that elect leaders and complete reassignments, in bounded steps.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::Instant;
@@ -16,6 +17,8 @@ const REBALANCE_LEADERSHIPS: usize = 50;
 const REBALANCE_PAUSE: Duration = Duration::from_millis(500);
 /// After this many pauses, the number grows by that fraction per pause, so a large rebalance ends too.
 const STEADY_PAUSES: usize = 60;
+/// A broker that has just returned responds slowly, so a periodic rebalance passes over it this long.
+const WARM_UP: Duration = Duration::from_secs(10);
 
 /// The schedule and progress of all passes.
 pub(crate) struct Sweeps {
@@ -28,6 +31,10 @@ pub(crate) struct Sweeps {
     preferred: Sweep,
     /// The leaderships that the current rebalance has moved.
     rebalanced: usize,
+    /// The end of the warm-up of each broker that has just returned.
+    warming: BTreeMap<i32, Instant>,
+    /// The first such end for which the current rebalance has passed over a partition.
+    retry: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -57,6 +64,8 @@ impl Sweeps {
             reassigning: resumed(PartitionSet::Reassigning),
             preferred: at(config.auto_leader_rebalance_enable.then_some(rebalance)),
             rebalanced: 0,
+            warming: BTreeMap::new(),
+            retry: None,
         }
     }
 
@@ -72,6 +81,7 @@ impl Sweeps {
 
     /// Brings the next rebalance forward, if rebalances are enabled.
     pub(crate) fn rebalance_now(&mut self, now: Instant) {
+        self.warming.clear();
         self.preferred.bring_forward(now);
     }
 
@@ -88,6 +98,10 @@ impl Sweeps {
         removals: &Removals,
         broker: i32,
     ) -> Vec<MetadataRecord> {
+        self.warming.retain(|_, end| *end > turn.now());
+        if turn.latest().summary().imbalanced_partition_count() > 0 {
+            self.warming.insert(broker, turn.now() + WARM_UP);
+        }
         let mut updater = Updater::new(turn, removals).with_unfenced(broker);
         let leaderless = turn.latest().partitions_in(PartitionSet::Leaderless, None);
         if updater.update_at_most(turn.config().atomic_partitions, leaderless) {
@@ -123,7 +137,10 @@ impl Sweeps {
         let (mut rest, mut last, mut moved) = (latest.partitions(self.preferred.cursor), None, 0);
         for partition in rest.by_ref().take(config.step_partitions.max(1)) {
             last = Some(partition.id());
-            if partition.replicas().first() != Some(&partition.leader()) {
+            let first = partition.replicas().first().filter(|it| **it != partition.leader());
+            if let Some(&end) = first.and_then(|it| self.warming.get(it)).filter(|it| **it > now) {
+                self.retry = Some(self.retry.map_or(end, |it| it.min(end)));
+            } else if first.is_some() {
                 let target = Target { election: Election::Preferred, ..Target::default() };
                 moved += usize::from(updater.change(partition, target).is_some());
             }
@@ -134,7 +151,10 @@ impl Sweeps {
         self.rebalanced = before + moved;
         let next_step = now + REBALANCE_PAUSE.mul_f64(moved as f64 / quota as f64);
         let next_pass = now + config.leader_imbalance_check_interval;
-        self.preferred.advance(rest.next().and(last), next_step, Some(next_pass));
+        let cursor = rest.next().and(last);
+        let retry = self.retry.take_if(|_| cursor.is_none());
+        let next_pass = retry.map_or(next_pass, |it| it.max(next_step).min(next_pass));
+        self.preferred.advance(cursor, next_step, Some(next_pass));
     }
 
     fn elect_leaderless(&mut self, turn: &Turn<'_, '_>, updater: &mut Updater<'_, '_, '_>) {

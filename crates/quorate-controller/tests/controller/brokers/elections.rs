@@ -236,3 +236,21 @@ fn a_large_rebalance_speeds_up() {
     c.pass(17, &ALL);
     assert_eq!(c.latest().leader_count(1), 5000);
 }
+
+#[test]
+fn only_a_periodic_rebalance_passes_over_a_broker_that_has_just_returned() {
+    let mut c =
+        Cluster::with(33, true, |it| it.leader_imbalance_check_interval = Duration::from_secs(60));
+    c.create(1, [&[1, 2][..], &[1, 2], &[1]].map(|it| partition(it, it)).into());
+    c.pass(57, &ALL[1..]);
+    c.start(1, true);
+    for index in [0, 1] {
+        c.alter(index, &[2, 1]);
+    }
+    let topic = c.latest().topics(None).next().unwrap().name().to_owned();
+    c.call(&crate::fixtures::election(0, &[(&topic, &[1])]));
+    for (seconds, leaders) in [(0, [2, 1, 1]), (9, [2, 1, 1]), (1, [1, 1, 1])] {
+        c.pass(seconds, &ALL);
+        assert_eq!([0, 1, 2].map(|it| c.partition(it).leader), leaders);
+    }
+}
