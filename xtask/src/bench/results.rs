@@ -34,23 +34,29 @@ pub(super) struct Section {
 pub(super) const WHOLE: Section =
     Section { command: "", name: None, omitted: &[], medians: &[], has_ratios: false };
 
+const OUTAGE_DETAILS: &[&str] = &[
+    "Probe position, %",
+    "First close",
+    "Last ISR change",
+    "First ack",
+    "CPU, controllers",
+    "CPU, clients",
+    "Kill to last move, ms",
+    "Request to fenced, ms",
+    "Request to last ISR change, ms",
+];
+
 const SECTIONS: [Section; 10] = [
     Section {
         command: "outage --disk --pause-ms 50 --broker-opts=-XX:TieredStopAtLevel=1",
         name: Some(super::outage::ON_DISK),
-        omitted: &["Probe position, %", "Last ISR change"],
+        omitted: OUTAGE_DETAILS,
         medians: &super::outage::STAGES,
         ..WHOLE
     },
     Section {
         command: "outage --pause-ms 50 --broker-opts=-XX:TieredStopAtLevel=1",
-        omitted: &[
-            "Probe position, %",
-            "Last ISR change",
-            "Kill to last move, ms",
-            "Request to fenced, ms",
-            "Request to last ISR change, ms",
-        ],
+        omitted: OUTAGE_DETAILS,
         medians: &super::outage::STAGES,
         ..WHOLE
     },
