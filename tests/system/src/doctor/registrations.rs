@@ -56,7 +56,7 @@ pub(super) fn stale(stage: &Stage) -> Result<()> {
     doctor.finds_nothing()?;
 
     register_broker(&cluster, 11, features(KRAFT_VERSION, 0))?;
-    let texts = ["upgrade of kraft.version from 0 to 1", "unregister --id 11"];
+    let texts = ["upgrade of kraft.version from 0 to 1", "quorate broker unregister 11"];
     doctor.names(&[("stale-registration", 11)], &texts)?;
     let upgrade = run(&mut cluster.quorum_command(&["upgrade", "--timeout=0"]), TIMEOUT)?;
     ensure!(!upgrade.status.success(), "broker 11 does not block the upgrade");
