@@ -13,6 +13,7 @@ pub(crate) mod tasks;
 use std::io::Write;
 
 use quorate_metadata::BROKER_RESOURCE;
+use quorate_offline::clock::now_ms;
 use quorate_server::balance::{RATE, State, config_record};
 
 use self::cluster::Cluster;
@@ -72,7 +73,8 @@ enum Command {
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let mut cluster = Cluster::connect(&args.controllers, args.flags.timeout)?;
-    if !cluster.brokers.endpoints()?.is_empty() {
+    // Showing the plan needs only DESCRIBE, which does not allow reading the metadata log.
+    if !matches!(args.command, None | Some(Command::Status)) && cluster.brokers.are_given() {
         let metadata = cluster.metadata()?;
         cluster.brokers.check_same_cluster(&metadata)?;
     }
@@ -103,8 +105,4 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
         return outcome.check();
     }
     status::print(&mut cluster, &args.flags, out)
-}
-
-fn now_ms() -> i64 {
-    std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(i64::MAX)
 }

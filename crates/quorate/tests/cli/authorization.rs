@@ -207,3 +207,13 @@ fn only_a_super_user_may_remove_a_voter_without_an_acl() {
         assert_eq!(code() == CLUSTER_AUTHORIZATION_FAILED, is_denied);
     }
 }
+
+#[test]
+fn showing_moves_needs_only_describe_also_with_a_broker_address() {
+    let mut home = Home::formatted(PROPERTIES);
+    allow(&mut start(&mut home), &[DESCRIBE]);
+    let broker = format!("--bootstrap-server=127.0.0.1:{}", quorate_testkit::free_port().unwrap());
+    let output =
+        quorate(["moves", "--timeout=5", "--bootstrap-controller", &home.endpoint(), &broker]);
+    assert!(output.status.success(), "{output:?}");
+}

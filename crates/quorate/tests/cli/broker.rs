@@ -411,6 +411,7 @@ fn guessed_verbs_work_with_the_controllers_of_a_client_file() {
     assert!(refusal(&run(&format!("broker demote 11 {absent}"))).contains("through a broker"));
     let output = run(&format!("moves cancel {absent}"));
     assert!(output.status.success() && text(&output.stderr).contains("no broker responds"));
+    success(&run(&format!("moves cancel {absent} --broker-config {file}.missing")));
     assert!(refusal(&run("broker demote 11 99")).contains("nothing was changed"));
     std::fs::write(&file, format!("bootstrap.servers={}", cluster.bootstrap())).unwrap();
     success(&run("topic list"));

@@ -9,7 +9,7 @@ use quorate_testkit::{matching_lines, run, wait_for};
 
 use super::site::{HEAL_AFTER, RECOVERY_TIMEOUT, Site};
 
-/// What a controller logs when it acts by itself.
+/// The log messages of the controller's automatic actions.
 const REACTIONS: [&str; 4] = [
     "evidence=stalled",
     "an isolated leader",

@@ -7,7 +7,6 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::mpsc::{Receiver, sync_channel};
-use std::time::UNIX_EPOCH;
 
 use super::kafka::Kafka;
 use super::process::Process;
@@ -56,7 +55,7 @@ pub(super) struct Outcome {
 }
 
 pub(super) fn now_ms() -> u64 {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX)
+    quorate_offline::clock::now_ms().unsigned_abs()
 }
 
 impl Producer {

@@ -56,11 +56,15 @@ impl Brokers {
     /// Fails if the brokers respond, and belong to other controllers. A plan must be able to stop
     /// while they are down.
     pub(super) fn check_same_cluster(&self, metadata: &Metadata) -> Result<(), Failure> {
-        let (bootstrap, connector) = (self.endpoints()?, self.connector()?);
-        let brokers = block_on(async {
-            Ok(tokio::time::timeout(CHECK_TIMEOUT, log_dirs::brokers(&connector, &bootstrap)).await)
-        })?;
-        let Ok(Ok(brokers)) = brokers else {
+        let ask = || {
+            let (bootstrap, connector) = (self.endpoints().ok()?, self.connector().ok()?);
+            let brokers = log_dirs::brokers(&connector, &bootstrap);
+            block_on(async { Ok(tokio::time::timeout(CHECK_TIMEOUT, brokers).await) })
+                .ok()?
+                .ok()?
+                .ok()
+        };
+        let Some(brokers) = ask() else {
             note(
                 "warning: no broker responds, so it is not known whether they belong to these controllers",
             );
