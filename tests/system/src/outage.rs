@@ -1,5 +1,6 @@
 //! Three real brokers under the load of clients, and the delay that the loss of one causes.
 
+mod acknowledgements;
 mod brokers;
 mod comeback;
 mod processes;
@@ -276,7 +277,7 @@ impl Site {
     pub fn verify(mut self) -> Result<usize> {
         let sent = self.producers.iter_mut().map(Producer::stop).sum::<Result<usize>>()?;
         (0..self.topics.len()).try_for_each(|index| self.read_topic(index))?;
-        self.producers.iter().try_for_each(|it| it.ledger.check_stored().context(it.name))?;
+        self.producers.iter_mut().try_for_each(|it| it.check_stored().context(it.name))?;
         self.cluster.kill_all();
         if !self.is_on_disk {
             stdout_of(Command::new("umount").args(self.cluster.brokers().map(|node| node.data())))?;

@@ -93,6 +93,10 @@ impl Ledger {
         Ok(())
     }
 
+    pub(crate) fn stored_offsets(&self, partition: i32) -> impl Iterator<Item = i64> {
+        self.stored.iter().filter(move |it| it.partition == partition).map(|it| it.offset)
+    }
+
     /// Returns the highest acknowledged value.
     pub(super) fn last_acknowledged(&self) -> Option<usize> {
         (0..PARTITIONS).filter_map(|partition| last_value(&self.acknowledged, partition)).max()

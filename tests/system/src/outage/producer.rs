@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::{Process, Release, TIMEOUT, Task, complete_lines, wait_for};
 
+use super::acknowledgements::Acknowledgements;
 use super::{Setup, TRANSACTIONS};
 use crate::brokers::clients;
 use crate::brokers::ledger::Ledger;
@@ -33,9 +34,7 @@ pub(super) struct Producer {
     input: Arc<Mutex<Input>>,
     sender: Option<Task>,
     reports: Receiver<(Instant, Report)>,
-    /// The times of each partition's acknowledgements, by offset. Offsets follow the order of
-    /// sending, but after a retry the acknowledgements need not.
-    acknowledged: [BTreeMap<i64, Instant>; PARTITIONS],
+    acknowledged: [Acknowledgements; PARTITIONS],
     /// The time at which the Java consumer first received each message.
     consumed: BTreeMap<usize, Instant>,
     /// The start and the end of each transaction.
@@ -158,7 +157,7 @@ impl Producer {
                     Report::Delivered { partition, offset } => {
                         let times = self.acknowledged.get_mut(partition);
                         ensure!(
-                            times.context("unknown partition")?.insert(offset, time).is_none(),
+                            times.context("unknown partition")?.insert(offset, time),
                             "offset {offset} of partition {partition} was acknowledged twice"
                         );
                     }
@@ -180,7 +179,7 @@ impl Producer {
         };
         let wait = |number: usize, end| Some((*sent.get(number)?, end));
         [
-            longest(&mut numbered(&self.acknowledged).filter_map(|(it, _, end)| wait(it, end))),
+            longest(&mut numbered(&self.acknowledged).filter_map(|(it, end)| wait(it, end))),
             longest(&mut self.consumed.iter().filter_map(|(&it, &end)| wait(it, end))),
             longest(&mut self.transactions.iter().copied()),
         ]
@@ -190,10 +189,10 @@ impl Producer {
     pub(super) fn first_acknowledgements(&self, since: Instant) -> impl Iterator<Item = Instant> {
         let first = lock(&self.input).sent.partition_point(|time| *time <= since);
         let numbers = first..first + PARTITIONS;
-        numbered(&self.acknowledged).filter(move |it| numbers.contains(&it.0)).map(|it| it.2)
+        numbered(&self.acknowledged).filter(move |it| numbers.contains(&it.0)).map(|it| it.1)
     }
 
-    /// Ends the processes, and completes the ledger's acknowledgements. Returns their number.
+    /// Ends the processes. Returns the number of messages.
     pub(super) fn stop(&mut self) -> Result<usize> {
         Task::stop_all(self.sender.take())?;
         lock(&self.input).processes.iter_mut().for_each(Process::close_stdin);
@@ -203,21 +202,26 @@ impl Producer {
             let status = process.wait(TIMEOUT)?;
             ensure!(status.success(), "the producer {} ended with {status}", self.name);
         }
-        for (number, offset, _) in numbered(&self.acknowledged) {
-            let partition = number % PARTITIONS;
-            self.ledger.record(&format!("acknowledged {partition} {offset} {number}"))?;
-        }
         self.ledger.record(&format!("sent {}", sent.len()))?;
         Ok(sent.len())
     }
+
+    /// Compares the acknowledgements with the stored messages in the ledger.
+    pub(super) fn check_stored(&mut self) -> Result<()> {
+        for (partition, acknowledged) in self.acknowledged.iter().enumerate() {
+            let offsets = acknowledged.offsets(self.ledger.stored_offsets(partition.try_into()?));
+            for (number, offset) in (partition..).step_by(PARTITIONS).zip(offsets) {
+                self.ledger.record(&format!("acknowledged {partition} {offset} {number}"))?;
+            }
+        }
+        self.ledger.check_stored()
+    }
 }
 
-/// Returns each acknowledged message's number, offset and time.
-fn numbered(partitions: &[BTreeMap<i64, Instant>]) -> impl Iterator<Item = (usize, i64, Instant)> {
-    partitions.iter().enumerate().flat_map(|(partition, times)| {
-        let numbers = (partition..).step_by(PARTITIONS);
-        numbers.zip(times).map(|(number, (&offset, &time))| (number, offset, time))
-    })
+/// Returns each acknowledged message's number and time.
+fn numbered(partitions: &[Acknowledgements]) -> impl Iterator<Item = (usize, Instant)> {
+    let partitions = partitions.iter().enumerate();
+    partitions.flat_map(|(partition, it)| (partition..).step_by(PARTITIONS).zip(it.times()))
 }
 
 fn lock(input: &Mutex<Input>) -> MutexGuard<'_, Input> {
