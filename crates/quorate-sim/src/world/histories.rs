@@ -108,7 +108,14 @@ impl<W: Workload> World<'_, W> {
         let lacks_batch =
             self.facts.nodes[node].view.start >= end || peer.view.start.plus(1) >= end;
         let can_copy = match request {
-            Request::Fetch(fetch) => fetch.offset >= end.max(peer.durable.start),
+            Request::Fetch(fetch) => {
+                // A leader that lacks the node's last epoch first has it truncate its log.
+                let theirs = peer.durable.end_of_epoch(fetch.last_fetched_epoch);
+                let theirs = theirs.filter(|(_, at)| *at >= end.max(peer.durable.start));
+                let ours = theirs.and_then(|it| self.facts.nodes[node].view.end_of_epoch(it.0));
+                fetch.offset >= end.max(peer.durable.start)
+                    || ours.is_some_and(|(_, at)| (end..fetch.offset).contains(&at))
+            }
             Request::FetchSnapshot(fetch) => fetch.snapshot.offset > end,
             _ => false,
         };
