@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use quorate_system_tests::interop::upgrade_during_plans;
 use quorate_testkit::stdout_of;
 
 use crate::case::Case;
@@ -29,7 +30,7 @@ pub(crate) struct Options {
     #[arg(value_enum, default_values = ["flags", "json", "upgrade", "library", "api"])]
     parts: Vec<Part>,
     /// The version or commit to compare with [default: every release].
-    #[arg(long, value_name = "VERSION|COMMIT")]
+    #[arg(long, value_name = "VERSION|COMMIT", required_if_eq("parts", "kafka-plan"))]
     baseline: Option<String>,
     /// A binary of the baseline, to use instead of building one. The default baseline is then 0.1.0.
     #[arg(long, value_name = "PATH")]
@@ -50,6 +51,8 @@ enum Part {
     Json,
     /// Data directories, and a rolling upgrade and downgrade under load.
     Upgrade,
+    /// The same while real brokers are drained. It needs Java, and a baseline from 0.1.3 on.
+    KafkaPlan,
     /// A rolling upgrade of programs that embed the library, then a backup and a restore.
     Library,
     /// The public Rust API, with cargo-semver-checks.
@@ -102,6 +105,7 @@ fn compare(options: &Options, baseline: &str) -> Result<String> {
                     let old = old()?;
                     Case::new("compat", move |it| upgrade::check(&old, &it.binary, &it.dir)).run()
                 }
+                Part::KafkaPlan => upgrade_during_plans(old()?).run(),
                 Part::Library => library::check(&baseline_source(commit)?),
                 Part::Api => api::check(&baseline_source(commit)?),
             };
@@ -145,7 +149,9 @@ mod tests {
     #[test]
     fn the_gate_and_the_release_compare_with_the_latest_release() {
         let [.., (latest, _)] = super::RELEASES;
-        for (suite, parts) in [("package", "flags json --recorded "), ("code", "")] {
+        for (suite, parts) in
+            [("package", "flags json --recorded "), ("code", ""), ("cluster", "kafka-plan ")]
+        {
             let command = format!("compat {parts}--baseline {latest}");
             let mut checks = quorate_system_tests::checks::all();
             assert!(checks.any(|it| it.suite == suite && it.command == command), "{command}");

@@ -146,6 +146,11 @@ impl Node {
         Ok(Node { id, spec, is_broker: false, process: None, binary, port, dir })
     }
 
+    /// Selects another `quorate` for the next start, unless the node uses the launcher.
+    pub fn set_binary(&mut self, binary: &Path) {
+        self.binary = binary.to_owned();
+    }
+
     /// Writes the configuration: the required keys, then `shared`, then the node's own properties.
     /// `shared` must say where the quorum is.
     pub fn configure(&self, shared: &str) -> Result<()> {

@@ -31,6 +31,7 @@ use clap::Subcommand;
 use quorate_testkit::kafka::VERSIONS;
 use quorate_testkit::{ProcessCluster, Release};
 
+pub use self::moves::upgrade::upgrade_during_plans;
 use crate::case::{Case, Stage};
 
 /// The newest and the oldest supported release.

@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::logs;
 use quorate_testkit::{
-    End, NodeSpec, Process, ProcessCluster, TIMEOUT, matching_lines, stdout_of, wait_for,
+    End, NodeSpec, ProcessCluster, TIMEOUT, matching_lines, stdout_of, wait_for,
 };
 
 const VOTERS: [i32; 3] = [1, 2, 3];
@@ -76,10 +76,8 @@ fn roll(cluster: &mut ProcessCluster, to: &Path, from: &Path) -> Result<()> {
 }
 
 fn start(cluster: &mut ProcessCluster, id: i32, binary: &Path) -> Result<()> {
-    let launch = |name: &str, run: &mut Command, log: &Path| {
-        Process::start(name, Command::new(binary).env("NO_COLOR", "1").args(run.get_args()), log)
-    };
-    cluster.node_mut(id)?.start_with(launch).map(drop)
+    cluster.node_mut(id)?.set_binary(binary);
+    cluster.start(id)
 }
 
 fn wait_for_commits(cluster: &mut ProcessCluster) -> Result<()> {

@@ -1,6 +1,7 @@
 //! `cargo xtask interop moves`: plans with real brokers.
 
 mod disks;
+pub(super) mod upgrade;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -123,6 +124,14 @@ impl Site {
         Ok(())
     }
 
+    fn expect_orders(&self, count: u32) -> Result<()> {
+        let ends = self.tools.succeeds("kafka-get-offsets --topic orders", &[])?;
+        let stored: u32 =
+            ends.lines().filter_map(|line| line.rsplit(':').next()?.parse::<u32>().ok()).sum();
+        ensure!(stored == count, "{stored} of {count} orders are left");
+        Ok(())
+    }
+
     fn replace_controller(&mut self, id: i32, spec: NodeSpec) -> Result<()> {
         self.cluster.restart_as(id, spec)?;
         self.cluster.wait_for_voters().map(drop)
@@ -219,10 +228,7 @@ fn faults(stage: &Stage, release: &Release) -> Result<String> {
         .wait("three in-sync replicas", |it| it.partitions.values().all(|it| it.isr.len() == 3))?;
     clients.wait_for_all_partitions()?;
     let summary = format!("{}; {}", clients.verify_messages()?, clients.verify_transactions()?);
-    let ends = site.tools.succeeds("kafka-get-offsets --topic orders", &[])?;
-    let stored: u32 =
-        ends.lines().filter_map(|line| line.rsplit(':').next()?.parse::<u32>().ok()).sum();
-    ensure!(stored == 6000, "{stored} of 6000 orders are left");
+    site.expect_orders(6000)?;
     site.expect_configs(&["13/quorate.draining"]).map(|()| summary)
 }
 
