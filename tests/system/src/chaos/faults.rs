@@ -70,6 +70,15 @@ impl Cluster for Site {
         ids.iter().try_for_each(|&id| self.restart(id))
     }
 
+    /// Gives up after a while, because the round's other faults can keep the node from starting.
+    fn wait_until_serving(&mut self, id: i32) -> Result<()> {
+        let start = Instant::now();
+        while start.elapsed() < HALF_DEAD && !self.is_serving(id)? {
+            thread::sleep(Duration::from_millis(200));
+        }
+        Ok(())
+    }
+
     fn kill(&mut self, ids: &[i32]) -> Result<()> {
         Site::kill(self, ids)
     }
@@ -125,7 +134,7 @@ impl<'a> Injector<'a> {
             "round {round}: leader {leader}, epoch {epoch}, voters {voters:?}, Java {java:?}, {plan}"
         ));
         self.taken.clear();
-        let mut active = Vec::new();
+        let (mut active, before) = (Vec::new(), self.site().reactions()?);
         for kind in self.schedule.next_round(state, &mut self.faults.random) {
             match self.begin(kind, &mut quorum).with_context(|| name_of(&kind))? {
                 Some(fault) => {
@@ -136,10 +145,12 @@ impl<'a> Injector<'a> {
             }
             thread::sleep(self.millis(0..3000));
         }
-        let (start, period) = (Instant::now(), self.millis(1000..8000));
-        while start.elapsed() < HALF_DEAD && active.iter().any(|(kind, _)| kind.is_half_dead()) {
-            let mut lasting = active.iter().filter(|(kind, _)| kind.is_half_dead());
-            lasting.try_for_each(|(_, fault)| self.faults.sustain(fault, period))?;
+        self.sustain(&active, HALF_DEAD)?;
+        // Healing must also meet a broker that the failover has fenced.
+        if active.iter().any(|(kind, _)| *kind == StalledBroker)
+            && self.site().has_reacted(StalledBroker, &before)?
+        {
+            self.sustain(&active, HEAL_AFTER)?;
         }
         // The longer faults outlast a broker's session and the lag limit of a replica.
         thread::sleep(self.millis(1000..16_000));
@@ -152,7 +163,8 @@ impl<'a> Injector<'a> {
         });
         for (kind, fault) in active {
             let name = name_of(&kind);
-            match self.faults.end(fault).with_context(|| format!("the end of {name}"))? {
+            let has_hit = self.faults.end(fault).with_context(|| format!("the end of {name}"))?;
+            match has_hit && self.site().has_reacted(kind, &before)? {
                 true => self.counts.add(&name),
                 false => self.schedule.put_back(kind),
             }
@@ -166,6 +178,15 @@ impl<'a> Injector<'a> {
             self.faults.cluster.clients.ledger.acknowledged.len()
         ));
         Ok(())
+    }
+
+    /// Lets the half-dead faults go on, if there are any.
+    fn sustain(&mut self, active: &[(Kind, Active<Site>)], time: Duration) -> Result<()> {
+        let (start, period) = (Instant::now(), self.millis(1000..8000));
+        let lasting = active.iter().filter(|(kind, _)| kind.is_half_dead()).cycle();
+        lasting
+            .take_while(|_| start.elapsed() < time)
+            .try_for_each(|(_, fault)| self.faults.sustain(fault, period))
     }
 
     /// Chooses the victims of a fault, and begins it. No process gets two faults in one round.

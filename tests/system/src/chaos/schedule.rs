@@ -102,7 +102,7 @@ impl Kind {
             DamagedDisk => state.java_controllers == 0 && state.voters >= 3,
             // With more voters, no spare is needed.
             DeadVoter => state.java_controllers == 0 && state.voters == 3,
-            DeadBroker => state.java_controllers == 0,
+            DeadBroker | StalledBroker | IsolatedLeader => state.java_controllers == 0,
             JavaLeaves => state.java_controllers > 0,
             JavaLeads => state.java_voters > 0,
             AddVoter => state.voters < 5,
@@ -160,10 +160,12 @@ impl Schedule {
             self.deck.extend(new);
         }
         let size = if self.is_quick() { 3 } else { random.pick(&[1, 2, 2, 3, 3]) };
+        let is_java_needed = self.deck.contains(&JavaLeads) && JavaLeads.is_possible(state);
         let mut round = Vec::new();
         self.deck.retain(|&kind| {
             let fits = round.len() < size
                 && kind.is_possible(state)
+                && !(kind == JavaLeaves && is_java_needed)
                 && !round.iter().any(|&other| kind.excludes(other));
             round.extend(fits.then_some(kind));
             !fits

@@ -7,15 +7,19 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::{matching_lines, run, wait_for};
 
+use super::schedule::Kind;
 use super::site::{HEAL_AFTER, RECOVERY_TIMEOUT, Site};
 
-/// The log messages of the controller's automatic actions.
-const REACTIONS: [&str; 4] = [
-    "evidence=stalled",
-    "an isolated leader",
-    "a voter automatically",
-    "rebuilding the replicas of dead",
+/// The log messages of the controller's automatic actions, each with a fault that must cause it.
+const REACTIONS: [(Kind, &str); 4] = [
+    (Kind::StalledBroker, "evidence=stalled"),
+    (Kind::IsolatedLeader, "an isolated leader"),
+    (Kind::DeadVoter, "a voter automatically"),
+    (Kind::DeadBroker, "rebuilding the replicas of dead"),
 ];
+
+/// How often each action has been logged.
+pub(super) type Reactions = [(&'static str, usize); REACTIONS.len()];
 
 impl Site {
     /// Waits until `doctor` is clean, and checks that nothing happens for longer than every delay.
@@ -44,9 +48,15 @@ impl Site {
         Ok((!output.status.success()).then(|| format!("{output:?}")))
     }
 
+    /// Whether the action that a fault must cause, if any, has taken place since `before`.
+    pub(super) fn has_reacted(&self, kind: Kind, before: &Reactions) -> Result<bool> {
+        let Some(index) = REACTIONS.iter().position(|it| it.0 == kind) else { return Ok(true) };
+        Ok(self.reactions()?[index] > before[index])
+    }
+
     /// Counts each reaction in the logs of all processes so far.
-    fn reactions(&self) -> Result<[(&'static str, usize); REACTIONS.len()]> {
-        let mut counts = REACTIONS.map(|it| (it, 0));
+    pub(super) fn reactions(&self) -> Result<Reactions> {
+        let mut counts = REACTIONS.map(|(_, text)| (text, 0));
         for node in self.cluster.controllers() {
             let files = node.log().with_file_name("").read_dir()?.flatten().map(|it| it.path());
             for log in files.filter(|it| it.extension().is_some_and(|it| it == "log")) {

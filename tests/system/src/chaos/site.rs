@@ -83,6 +83,8 @@ pub(super) struct Site {
     specs: Specs,
     /// The controllers that may be under repair.
     damaged: BTreeSet<i32>,
+    /// The nodes whose current process has met a full or failed disk.
+    failing: BTreeSet<i32>,
 }
 
 struct Specs {
@@ -167,7 +169,7 @@ impl Site {
         let properties = CLIENT.to_owned() + &pki::store_properties(dir, 0, authority)?;
         let servers = cluster.bootstrap_servers();
         let clients = Clients::start_with(release, dir, &servers, &properties, RECOVERY_TIMEOUT)?;
-        let (topics, connections, damaged) = Default::default();
+        let (topics, connections, damaged, failing) = Default::default();
         let mut site = Site {
             cluster,
             binary: stage.binary.clone(),
@@ -179,6 +181,7 @@ impl Site {
             rounds_with_plan: 0,
             specs,
             damaged,
+            failing,
         };
         site.wait_for_brokers(&BROKERS)?;
         site.topics = size.create_topics(&site.cluster, BROKERS)?;
@@ -213,9 +216,10 @@ impl Site {
         how.apply(&self.cluster.node(id)?.log_dir(), &mut random.0)
     }
 
-    /// Checks the log of a node whose disk is about to fail. The errors that follow are expected.
+    /// Checks the log of a node whose disk is about to fail. From then on, it may log that error.
     pub(super) fn expect_disk_failure(&mut self, id: i32) -> Result<()> {
-        self.close_log(id)
+        self.failing.insert(id);
+        check_faults(self.cluster.node(id)?)
     }
 
     /// Starts a stopped node.
@@ -249,7 +253,15 @@ impl Site {
 
     fn check_log(&mut self, id: i32) -> Result<()> {
         let node = self.cluster.node(id)?;
-        check_faults(node)?;
+        if !self.failing.remove(&id) {
+            check_faults(node)?;
+        } else if !node.is_java() {
+            let others = matching_lines(&node.log(), |line| {
+                let is_injected = line.contains("(os error 5)") || line.contains("(os error 28)");
+                line.contains("panicked") || line.contains(" ERROR ") && !is_injected
+            })?;
+            ensure!(others.is_empty(), "node {id} logged more than its disk's error: {others:?}");
+        }
         let is_report = |line: &str| line.contains("under repair and not voting");
         let reports = matching_lines(&node.log(), is_report)?;
         if let Some(line) = reports.first() {
@@ -300,16 +312,18 @@ impl Site {
 
     /// Waits until brokers serve clients.
     pub(super) fn wait_for_brokers(&mut self, ids: &[i32]) -> Result<()> {
-        let admin = self.cluster.admin();
         ids.iter().try_for_each(|&id| {
-            let endpoint = Endpoint::new(&host(id)?, RAFT_PORT);
-            let timeout = Duration::from_secs(5);
             wait_for(&format!("broker {id} to serve clients"), RECOVERY_TIMEOUT, || {
                 self.cluster.check()?;
-                Ok(BlockingConnection::open_with(admin.connector(), &endpoint, timeout).ok())
+                Ok(self.is_serving(id)?.then_some(()))
             })
-            .map(drop)
         })
+    }
+
+    pub(super) fn is_serving(&self, id: i32) -> Result<bool> {
+        let (endpoint, timeout) = (Endpoint::new(&host(id)?, RAFT_PORT), Duration::from_secs(5));
+        Ok(BlockingConnection::open_with(self.cluster.admin().connector(), &endpoint, timeout)
+            .is_ok())
     }
 
     pub(super) fn wait_for_full_isrs(&mut self) -> Result<()> {
