@@ -32,11 +32,14 @@ pub struct Diagnosis {
     pub notes: Vec<String>,
     /// The leader's view of the brokers, if it reports one.
     pub brokers: Option<Vec<DescribedBroker>>,
-    /// Facts about the brokers that are no fault, each on one line and safe to print.
+    /// Facts about the brokers and disks that are no fault, each on one line and safe to print.
     pub information: Vec<String>,
     /// The numbers of brokers and partitions, if the leader has checked them in full.
     #[doc(hidden)]
     pub checked: Option<(i32, i32)>,
+    /// The number of those partitions that lack a copy, even if that is no finding yet.
+    #[doc(hidden)]
+    pub under_replicated: Option<i32>,
 }
 
 impl Diagnosis {
@@ -121,11 +124,21 @@ impl Admin {
         causes.sort_by_key(|cause| std::cmp::Reverse(cause.severity()));
         notes.extend(cluster.notes);
         information.extend(cluster.information);
-        let checked = cluster.brokers.as_ref().and_then(|view| {
-            let health = view.health.as_ref().filter(|it| it.under_replicated.is_some())?;
-            Some((view.broker_count, health.partitions))
+        let views = survey.views().map(|(_, view)| view);
+        let damaged = views.filter(|view| view.diagnostics().is_some_and(|it| it.has_found_damage));
+        information.extend(damaged.map(|view| {
+            format!(
+                "node {} has found damaged data since it started. Its log names the file; check that \
+                 disk. See docs/operating/disks.md",
+                view.node_id
+            )
+        }));
+        let counts = cluster.brokers.as_ref().and_then(|view| {
+            let health = view.health.as_ref()?;
+            Some(((view.broker_count, health.partitions), health.under_replicated.as_ref()?.count))
         });
+        let (checked, under_replicated) = counts.unzip();
         let brokers = cluster.brokers.map(|view| view.brokers);
-        Diagnosis { causes, survey, leader, notes, brokers, information, checked }
+        Diagnosis { causes, survey, leader, notes, brokers, information, checked, under_replicated }
     }
 }

@@ -133,6 +133,11 @@ impl Survey {
             findings.push(Finding { message: printable(&cause), ..finding });
         }
         availability::add(&links, &mut findings);
+        if findings.iter().any(|it| it.kind == FindingKind::TwoHistories) {
+            // Their advice assumes one quorum, or leads only to this finding.
+            let symptoms = [FindingKind::ReplacedDirectory, FindingKind::ConflictingLeader];
+            findings.retain(|it| !symptoms.contains(&it.kind));
+        }
         findings.retain(|it| {
             !matches!(
                 it.kind,

@@ -10,7 +10,7 @@ pub enum Error {
     /// A replication factor exceeds the brokers that can hold the partition.
     #[error(
         "too few brokers: partition {partition} needs {factor}, and {usable} can hold it; add \
-         brokers, restart or uncordon held ones, or lower the replication factor"
+         brokers, start fenced ones, uncordon cordoned ones, or lower the replication factor"
     )]
     TooFewBrokers { partition: String, factor: usize, usable: usize },
     /// A new replica belongs in a rack whose unused brokers are all held.

@@ -390,6 +390,8 @@ impl DriverThread {
         let mut responses = self.driver.actions().responses.iter();
         let describes = responses.any(|(_, it, _)| matches!(it, Response::DescribeReplica(_)));
         let apply = describes.then(|| self.apply_state(self.clock.now()));
+        let reports_damage = describes
+            && (self.was_damaged_at_start || self.driver.storage_health().damage_found > 0);
         let mut requests = std::mem::take(&mut self.driver.actions().requests);
         for (to, id, request) in requests.drain(..) {
             self.peers.send_or_offer(&to, id, request, self.driver.uses_stream(to.id, id));
@@ -402,6 +404,9 @@ impl DriverThread {
                 crate::security::add_alarm(&mut records, view.key.id, &self.peers);
                 self.security.describe(&mut records, view.key.id);
                 apply.add_alarms(&mut records, view.key.id);
+                if reports_damage {
+                    records.iter_mut().for_each(quorate_rpc::diagnostics::add_damage);
+                }
             }
             reply.send(response, records);
         }

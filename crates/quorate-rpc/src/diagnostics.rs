@@ -35,6 +35,12 @@ pub fn add_pool(encoded: &mut Bytes, pool: DescribedPool) {
     amend(encoded, |diagnostics| diagnostics.pool = Some(pool));
 }
 
+/// Notes in the result of [`encode`] that the node has found damaged data.
+#[doc(hidden)]
+pub fn add_damage(encoded: &mut Bytes) {
+    amend(encoded, |diagnostics| diagnostics.has_found_damage = true);
+}
+
 fn amend(encoded: &mut Bytes, change: impl FnOnce(&mut ReplicaDiagnostics)) {
     let Ok(mut diagnostics) = ReplicaDiagnostics::decode(0, &mut encoded.clone()) else { return };
     change(&mut diagnostics);

@@ -354,6 +354,10 @@ fn damage_at_startup_is_counted_and_a_replaced_disk_is_not_ready() {
     cluster.start(3).unwrap();
     client.wait_for("/ready", "200 OK");
     client.wait_for("/metrics", "\nquorate_storage_damage_found_total 1");
+    let diagnosis = quorate_admin::block_on(async { Ok(cluster.admin().diagnose().await) });
+    let mut facts = diagnosis.unwrap().information;
+    facts.retain(|it| it.contains("has found damaged data"));
+    assert!(matches!(&facts[..], [fact] if fact.starts_with("node 3 ")), "{facts:?}");
 
     cluster.end(3, End::Kill).unwrap();
     cluster.lose_disk(3).unwrap();

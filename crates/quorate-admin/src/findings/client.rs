@@ -68,6 +68,9 @@ pub(super) fn silences(links: &Links<'_>, findings: &[Finding]) -> Vec<Finding> 
         silent.filter(|node| !is_explained(node)).partition(|node| is_unresolved(node));
     let (brokers, silent): (Vec<_>, Vec<_>) =
         silent.into_iter().partition(|node| node.detail == Some(Detail::Broker));
+    let is_each_voter_seen =
+        !links.voters.is_empty() && links.voters.iter().all(|it| links.survey.has_reached(it));
+    let addresses = links.survey.views().map(|(at, view)| format!("node {} at {at}", view.node_id));
     let (kind, step) = match links.survey.nodes.is_empty() && findings.is_empty() {
         true => (
             NoController,
@@ -75,6 +78,15 @@ pub(super) fn silences(links: &Links<'_>, findings: &[Finding]) -> Vec<Finding> 
                 "Check --bootstrap-controller and the network, and start the controllers that are \
              stopped",
                 "Check the addresses and the network, and start the nodes that are stopped",
+            ),
+        ),
+        false if is_each_voter_seen => (
+            NotExamined,
+            &*format!(
+                "Every voter responds at another address ({}). If one has moved, restore its \
+                 address, or update {} on all nodes. Otherwise start the node, or leave it out",
+                addresses.collect::<Vec<_>>().join(", "),
+                term("controller.quorum.bootstrap.servers", "the bootstrap addresses")
             ),
         ),
         false => (

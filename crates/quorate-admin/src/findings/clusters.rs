@@ -69,8 +69,9 @@ pub(super) fn two_histories(survey: &Survey) -> Option<Finding> {
     let (node, evidence) = two_leaders_of_an_epoch(survey).or_else(|| rivals(survey))?;
     let cause = format!("two leaders with one cluster id: {evidence}. {}", sides(survey));
     let step = "Find out which side has your topics; it may be the one without a leader. \
-                Stop the other, and keep its directories: they may hold records that exist \
-                nowhere else";
+                `quorate metadata --directory DIR` shows them. Start no broker meanwhile. Stop \
+                the other side, and keep its directories: they may hold records that exist nowhere \
+                else";
     // A node that refuses its leader knows the steps for its side.
     let mut alarms = survey.views().flat_map(|(_, view)| super::reported(view));
     let step = match alarms.find(|alarm| alarm.kind == FindingKind::TwoHistories) {

@@ -67,7 +67,7 @@ pub(crate) fn facts(health: &ClusterHealth, has_active_broker: bool) -> Vec<Stri
     }
     if let Some(all) = health.under_replicated.as_ref().filter(|it| it.count > 0) {
         let (count, names) = (all.count, some(&all.examples, all.count));
-        facts.push(format!("partitions that lack a copy at present: {count} ({names})"));
+        facts.push(format!("online partitions that lack a copy at present: {count} ({names})"));
     }
     facts.extend(health.moves.iter().flat_map(|it| &it.notes).map(|it| printable(it)));
     for plan in health.moves.iter().filter(|it| !it.state.is_empty() && it.problem.is_empty()) {
@@ -92,7 +92,8 @@ fn rejected(rejection: &Rejection) -> Finding {
         Rejection::CLUSTER_ID => (
             "has another cluster id",
             "Check that it lists the right controllers, and compare the ids with `quorate info`. \
-             Keep its directories: they may hold another cluster's data",
+             Keep its directories: they may hold another cluster's data. If they hold no \
+             partitions, move them aside, and format it with this cluster's id",
         ),
         Rejection::UNSUPPORTED => (
             "does not support the cluster's feature levels",
@@ -127,8 +128,9 @@ fn when(rejection: &Rejection) -> String {
 
 fn fenced(ids: &[i32], login: Option<String>) -> Finding {
     let mut cause = format!("{} fenced, with replicas out of service", are(ids));
-    let mut step = "Start each broker that is stopped, or read its log. To retire one, first move \
-                    its replicas with `quorate broker drain`"
+    let mut step = "Start each broker that is stopped, or read its log. If its data is gone, see \
+                    docs/operating/maintenance.md. To retire one, first move its replicas with \
+                    `quorate broker drain`"
         .to_owned();
     if let Some(login) = login {
         cause = format!("{cause}; {login}");
@@ -159,8 +161,8 @@ fn offline(health: &ClusterHealth) -> Finding {
         };
     }
     let step = format!(
-        "{start}. `quorate topic elect` shows the remaining copies and elects the best, which \
-         can lose acknowledged messages"
+        "{start}. As a last resort, `quorate topic elect` shows the remaining copies and elects \
+         the best, which can lose acknowledged messages"
     );
     Finding::new(FindingKind::OfflinePartitions, -1, &cause, &step)
 }

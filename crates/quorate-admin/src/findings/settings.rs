@@ -115,8 +115,8 @@ impl Survey {
         left_out.retain(|id| compared.iter().all(|(other, _)| other != id));
         let note = (all.len() > 1 && !left_out.is_empty()).then(|| {
             format!(
-                "the settings of {} were not compared: that needs a running voter with the same \
-                 Quorate release as the others",
+                "the settings of {} were not compared: a voter must respond, and have its recorded \
+                 directory and the same Quorate release as the others",
                 voters(&left_out)
             )
         });

@@ -64,6 +64,8 @@ fn two_histories_keep_the_faults_and_list_both_sides() {
     let sides = "voters 1, 2, 3: node 1 at c1:9093 (log end 16), node 2 at c2:9093 (log end 17). \
                  The side with voters 3: node 3 at c3:9093 (log end 30)";
     assert!(causes[0].cause().ends_with(sides), "{}", causes[0].cause());
+    survey.nodes[0].view.as_mut().unwrap().log_end_offset = 99;
+    assert!(survey.findings(None).iter().all(|it| it.kind != ReplacedDirectory));
 }
 
 fn link(to: i32, outcome: &str) -> DescribedLink {

@@ -178,7 +178,13 @@ impl Progress {
             Wait::Turn => ("queued", "its turn", None),
             Wait::Leader => ("offline", "a leader", None),
             Wait::Receiver(id) => {
-                ("receiver", "the fenced, cordoned or draining broker ", Some(id))
+                let text = match latest.broker(id) {
+                    None => "the unregistered broker ",
+                    Some(it) if it.is_fenced() => "the fenced broker ",
+                    Some(it) if !it.is_active() => "the stopping broker ",
+                    Some(_) => "the cordoned or draining broker ",
+                };
+                ("receiver", text, Some(id))
             }
             Wait::Isr(id) => ("under-replicated", "the lagging replica on broker ", Some(id)),
             Wait::Space(id) => ("space", "free space on broker ", Some(id)),

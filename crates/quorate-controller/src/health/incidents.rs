@@ -200,7 +200,8 @@ impl Subject<'_> {
             format!(
                 "broker {id} has a failed log directory, with replicas of {}. Its log names the \
                  directory. Free space or replace the disk, and restart the broker after `quorate \
-                 broker can-stop {id}`",
+                 broker can-stop {id}`. A new disk first needs `kafka-storage.sh format \
+                 --ignore-formatted`",
                 partitions(lost)
             )
         })

@@ -132,6 +132,10 @@ pub struct ReplicaDiagnostics {
     #[doc(hidden)]
     #[wire(tag = 2)]
     pub pool: Option<super::DescribedPool>,
+    /// Whether this process has found damage in its directory, even if that is repaired.
+    #[doc(hidden)]
+    #[wire(tag = 3)]
+    pub has_found_damage: bool,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,

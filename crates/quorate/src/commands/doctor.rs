@@ -118,11 +118,21 @@ fn print(
         say(out, &format!("{severity}: {kind}: {}", cause.cause()))?;
         say(out, &format!("  {}", cause.next_step()))?;
     }
+    if !diagnosis.causes.is_empty() {
+        say(out, "Each code has a section in docs/operating/troubleshooting.md.")?;
+    }
     // With two histories, the side that has a leader may be the mistake.
     let is_one_quorum = diagnosis.causes.iter().all(|it| it.kind != FindingKind::TwoHistories);
     if let Some(leader) = diagnosis.leader.as_ref().filter(|_| is_one_quorum) {
         let is_healthy = diagnosis.causes.is_empty() && is_complete;
-        let verdict = if is_healthy { "No problems found. " } else { "" };
+        let verdict = match diagnosis.under_replicated {
+            _ if !is_healthy => "",
+            Some(0) => "No problems found. ",
+            Some(_) => {
+                "Waiting for replicas, as during a restart; this becomes a warning if it lasts. "
+            }
+            None => "No problems found in the quorum. ",
+        };
         let (id, epoch) = (leader.partition.leader_id, leader.partition.leader_epoch);
         let (live, all) = (leader.voters().live(), leader.voters().size());
         let state = format!("Node {id} leads epoch {epoch}, with {live} of {all} voters active.");
@@ -182,6 +192,7 @@ fn as_json(diagnosis: &Diagnosis, logs: Option<&LogComparison>, is_complete: boo
         "findings": causes.iter().map(findings::as_json).collect::<Vec<_>>(),
         "nodes": reached.chain(silent).collect::<Vec<_>>(),
         "checked": checked(diagnosis),
+        "underReplicatedPartitions": diagnosis.under_replicated,
         "notes": notes,
         "information": information,
         "brokers": brokers.as_ref().map(|all| all.iter().map(broker::as_json).collect::<Value>()),

@@ -68,7 +68,7 @@ fn a_plan_is_stored_shown_paused_and_cancelled() {
     assert!(refusal(&run("rebalance --yes")).contains("another plan (drain) is running"));
     assert_eq!(object("moves rate 5MiB")["plan"]["rate"], 5 << 20);
     third.leave(false).unwrap();
-    wait_until("a reason", || success(&run("moves")).contains("draining broker 13"));
+    wait_until("a reason", || success(&run("moves")).contains("the fenced broker 13"));
     assert!(
         String::from_utf8_lossy(&run("doctor --timeout=0").stdout)
             .contains("0 of 3 moves done; shared-")

@@ -87,7 +87,8 @@ pub(super) fn faults(stage: &Stage) -> Result<()> {
     configure_topic(&cluster, "orders", &[("retention.ms", SUSPENDED_LIMIT)])?;
     doctor.names(&[("suspended-retention", -1)], &["1 (orders)", "quorate recover cleanup"])?;
     configure_topic(&cluster, "orders", &[("retention.ms", "1000")])?;
-    doctor.finds_nothing()?;
+    let report = doctor.names(&[], &["Waiting for replicas"])?;
+    ensure!(report["underReplicatedPartitions"] == 1, "{report}");
 
     let mut stranger = Client::new(&cluster);
     stranger.id = "raft-client-20".to_owned();

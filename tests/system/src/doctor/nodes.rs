@@ -5,8 +5,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::{
-    ClusterBuilder, End, NodeSpec, Process, ProcessCluster, Release, SMALL_JVM, TIMEOUT, run,
-    stdout_of, wait_for,
+    ClusterBuilder, End, NodeSpec, Process, ProcessCluster, Release, SMALL_JVM, TIMEOUT, free_port,
+    run, stdout_of, wait_for,
 };
 
 use super::KAFKA;
@@ -15,6 +15,9 @@ use crate::case::Stage;
 
 pub(super) fn voters_down(stage: &Stage) -> Result<()> {
     let mut cluster = start(stage.voters(3))?;
+    let outdated = format!("{},127.0.0.1:{}", cluster.bootstrap(), free_port()?);
+    let texts = ["Every voter responds at another address", "node 3 at "];
+    stage.doctor_at(&outdated).names(&[("not-examined", -1)], &texts)?;
     let mut doctor = stage.doctor(&cluster);
     cluster.end(3, End::Kill)?;
     doctor.names(&[("voter-down", 3)], &["Start node 3", "2 of 3 voters active"])?;
@@ -199,8 +202,12 @@ pub(super) fn with_java(stage: &Stage) -> Result<()> {
             return Ok(None);
         }
         let notes = report["notes"].to_string();
-        let limits = ["settings of voter 3 were not compared", "the leader is a Java controller"];
-        let is_complete = report["notes"].as_array().map(Vec::len) == Some(3);
+        let limits = [
+            "settings of voter 3 were not compared",
+            "voters that keep dropping out were not checked",
+            "partitions were not checked: the leader is a Java controller",
+        ];
+        let is_complete = report["notes"].as_array().map(Vec::len) == Some(1 + limits.len());
         Ok((is_complete && limits.iter().all(|text| notes.contains(text))).then_some(()))
     })?;
     cluster.end(1, End::Kill)?;

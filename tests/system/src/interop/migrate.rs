@@ -98,7 +98,8 @@ fn wait_until_healthy(cluster: &mut ProcessCluster) -> Result<()> {
         cluster.wait_for_voters()?;
         let quorum: Value =
             serde_json::from_str(&cluster.run_quorum_command(&["describe", "--json"])?)?;
-        Ok((quorum["membership"]["toleratedFailures"] == 1).then_some(()))
+        let has_id = quorum["clusterId"] == cluster.cluster_id();
+        Ok((has_id && quorum["membership"]["toleratedFailures"] == 1).then_some(()))
     })
 }
 

@@ -183,7 +183,12 @@ fn print(all: &[Election], out: &mut dyn Write) -> Result<(), Failure> {
             say(out, &format!("  broker {}{role}: {state}", copy.broker))?;
         }
     }
-    let caution =
-        "The other copies are truncated to the elected one, also those that return later.";
-    say(out, if all.is_empty() { "no partition is offline" } else { caution })
+    if all.iter().any(|it| it.problem.is_none()) {
+        say(
+            out,
+            "An election loses all messages that the chosen copy lacks, even acknowledged ones.",
+        )?;
+        say(out, "It truncates the other copies, also those that return later.")?;
+    }
+    if all.is_empty() { say(out, "no partition is offline") } else { Ok(()) }
 }

@@ -134,7 +134,12 @@ pub(super) fn print(
             },
         ]
     }));
-    if plan.moves.is_empty() { Ok(()) } else { table(&rows, out) }
+    if plan.moves.is_empty() {
+        return Ok(());
+    }
+    table(&rows, out)?;
+    let gap = if gaps.is_empty() { "--bootstrap-server measures the gaps; " } else { "" };
+    say(out, &format!("note: {gap}`quorate moves rate` changes the rate"))
 }
 
 fn print_notes(notes: &[String], out: &mut dyn Write) -> Result<(), Failure> {

@@ -1,7 +1,9 @@
 //! `quorate quorum describe`: the state of a quorum and its diagnosis.
 
 use std::io::Write;
+use std::time::Duration;
 
+use quorate_admin::download::from_leader;
 use quorate_admin::{FindingKind, block_on};
 use quorate_offline::clock;
 
@@ -67,6 +69,10 @@ pub(crate) fn run(
     findings.extend(alarms);
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity()));
     let mut report = Report::new(&survey, account.as_ref(), &findings);
+    if report.cluster_id.is_none() && account.is_some() {
+        // Only Java controllers have responded. They can refuse this request.
+        report.cluster_id = from_leader(&admin, Duration::ZERO, |_, it| it.cluster_id()).ok();
+    }
     report.cluster_warnings = warnings.iter().map(findings::as_json).collect();
     report.notes = cluster.notes;
     findings.extend(warnings);
