@@ -46,7 +46,7 @@ const OUTAGE_DETAILS: &[&str] = &[
     "Request to last ISR change, ms",
 ];
 
-const SECTIONS: [Section; 10] = [
+const SECTIONS: [Section; 8] = [
     Section {
         command: "outage --disk --pause-ms 50 --broker-opts=-XX:TieredStopAtLevel=1",
         name: Some(super::outage::ON_DISK),
@@ -55,7 +55,8 @@ const SECTIONS: [Section; 10] = [
         ..WHOLE
     },
     Section {
-        command: "outage --pause-ms 50 --broker-opts=-XX:TieredStopAtLevel=1",
+        command: "outage --rows kill,tuned,heap,both,blocked,scale --pause-ms 50 \
+                  --broker-opts=-XX:TieredStopAtLevel=1",
         omitted: OUTAGE_DETAILS,
         medians: &super::outage::STAGES,
         ..WHOLE
@@ -72,28 +73,21 @@ const SECTIONS: [Section; 10] = [
         medians: &["Resident MiB", "Peak MiB", "Disk MiB"],
         ..WHOLE
     },
-    Section { command: "soak", omitted: &super::soak::FIGURES, ..WHOLE },
     Section {
-        command: "kv --round-trips 0",
+        command: "kv --round-trips 0 --loads writes,reads --rounds 12 --seconds 3",
         omitted: &["p50 ms"],
         medians: &["p99 ms", "CPU µs/operation", "MiB"],
         has_ratios: true,
         ..WHOLE
     },
     Section {
-        command: "kv --round-trips 2,10,40",
+        command: "kv --round-trips 2,10,40 --rounds 3 --seconds 3",
         name: Some(super::kv::DISTANCE),
         medians: &["p99 ms", "Measured, ms", "Sync, ms"],
         ..WHOLE
     },
     Section {
-        command: "commit --inflight 1,64,256 --rates 100,20000",
-        omitted: &["p99.9 ms", "Records/fsync", "MiB", "Failed", "p99"],
-        medians: &["p50 ms", "p75 ms", "p99 ms", "CPU µs/commit"],
-        ..WHOLE
-    },
-    Section {
-        command: "failover --systems quorate,quorate-tls,kafka,java1,java2,paused",
+        command: "failover --systems quorate,kafka,java1,java2,paused --java-rounds 5",
         omitted: &["Epochs", "First acknowledgement, ms"],
         ..WHOLE
     },

@@ -43,7 +43,7 @@ const SURVIVOR: i32 = 1;
 
 const TABLE: &str = "Highest use in each period";
 const GROWTH: &str = "Last third / second third";
-pub(super) const FIGURES: [&str; 4] =
+const FIGURES: [&str; 4] =
     ["Controller 1, MiB", "Any controller, MiB", "File descriptors", "Disk, MiB"];
 
 /// The minutes since the start, and the value of each of [`FIGURES`].
