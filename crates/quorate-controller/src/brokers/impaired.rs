@@ -103,7 +103,7 @@ impl Brokers {
         });
         let others = || latest.brokers().filter(|it| it.id() != id && !it.is_fenced());
         let ahead = others().filter_map(|it| all.get(&it.id()));
-        let ahead = ahead.filter(|it| it.applied > own.applied && it.is_current(turn));
+        let ahead = ahead.filter(|it| it.applied > own.applied && it.has_outpaced(turn, since));
         let is_exception = 2 * ahead.count() > others().count();
         let is_first = !all.keys().any(|&it| self.is_held(it) || self.removals.is_fencing(it));
         let is_active = self.is_active(latest.broker(id)?);

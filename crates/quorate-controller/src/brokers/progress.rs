@@ -103,13 +103,20 @@ impl Progress {
         self.heard_at.since(self.prompt_at)
     }
 
-    pub(super) fn is_current(&self, turn: &Turn<'_, '_>) -> bool {
+    fn is_current(&self, turn: &Turn<'_, '_>) -> bool {
         self.lag().max(turn.now().since(self.heard_at)) <= tolerance(turn.config)
     }
 
     /// Whether it has been current for as long as a leader waits before it drops a follower.
     pub(super) fn is_steady(&self, turn: &Turn<'_, '_>) -> bool {
         self.is_current(turn) && self.steady_since + turn.config.replica_lag <= turn.now()
+    }
+
+    /// Whether it has been current for the second half of another broker's stall. Records that have
+    /// kept it busy for longer can explain that stall.
+    pub(super) fn has_outpaced(&self, turn: &Turn<'_, '_>, stalled_since: Instant) -> bool {
+        let middle = stalled_since + turn.now().since(stalled_since) / 2;
+        self.is_current(turn) && self.steady_since <= middle
     }
 
     /// The time at which its offset stopped, if the work in the log cannot explain that.

@@ -99,6 +99,18 @@ fn a_broker_gets_time_to_create_partitions() {
 }
 
 #[test]
+fn the_last_broker_to_finish_gets_twice_the_time_of_the_others() {
+    let cluster = &mut cluster(true);
+    let (all, last) = (stall(cluster, &ALL), stall(cluster, &[1]));
+    cluster.alter(1, &[2, 3, 4]);
+    all(cluster, 100);
+    last(cluster, 95);
+    assert!(!cluster.is_fenced(1));
+    last(cluster, 10);
+    assert!(cluster.is_fenced(1));
+}
+
+#[test]
 fn a_stall_starts_no_unclean_election() {
     let cluster = &mut cluster(true);
     cluster.inherit(&[config("unclean.leader.election.enable", "true")]);
