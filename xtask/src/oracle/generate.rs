@@ -86,12 +86,21 @@ pub(super) const FORWARDED: &[ApiKey] = &[
 /// Whether a request could leave a stale entry in an index of Kafka 4.4.0. That happens if it clears
 /// an ELR, or deletes a partition with an empty ISR. Once the topic is gone, the controller resigns
 /// at each registration of that broker, or failure of that directory.
+///
+/// Kafka also never responds to an AlterConfigs that repeats a name among resources of unknown types.
 pub(super) fn corrupts_java(call: &Call, state: &State) -> bool {
     let any = |test: fn(&Value) -> bool| state.all("partition").into_iter().any(test);
     let has_elr = || any(|it| !it["eligibleLeaderReplicas"].list().is_empty());
     match call.api {
         DeleteTopics => any(|it| it["isr"].list().is_empty()),
-        AlterConfigs => has_elr(),
+        AlterConfigs => {
+            let mut unknown = call.body["resources"]
+                .list()
+                .iter()
+                .filter(|it| [0, 3].contains(&it["resourceType"].int()));
+            let mut names = std::collections::BTreeSet::new();
+            has_elr() || !unknown.all(|it| names.insert(it["resourceName"].text()))
+        }
         IncrementalAlterConfigs => {
             has_elr() && call.body.all("name").iter().any(|it| *it == "min.insync.replicas")
         }

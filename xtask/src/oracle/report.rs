@@ -63,7 +63,7 @@ impl Report {
         }
         for (title, counts) in [
             ("Records compared", &self.records),
-            ("Not sent, because they corrupt an index of Kafka 4.4.0", &self.withheld),
+            ("Not sent, because they break Kafka 4.4.0", &self.withheld),
             ("Deliberate differences (docs/reference/controller.md)", &self.deliberate),
             ("Other differences", &self.failures),
         ] {
