@@ -154,6 +154,10 @@ impl Schedule {
 
     /// Returns the one to three faults of the next round, in the order in which they begin.
     pub(super) fn next_round(&mut self, state: State, random: &mut Random) -> Vec<Kind> {
+        // The pool can remove a Java voter before it has led.
+        if self.deck == [JavaLeads] && state.java_controllers == 0 {
+            self.deck.extend([JavaJoins, JavaLeaves]);
+        }
         if !self.is_quick() && !self.deck.iter().any(|kind| kind.is_possible(state)) {
             let kinds = Kind::value_variants().iter().chain(&FREQUENT).copied();
             let new = random.shuffled(kinds.filter(|kind| !self.deck.contains(kind)));
