@@ -36,9 +36,15 @@ impl<'a> NodeConfigs<'a> {
         NodeConfigs { config, metadata, id: config.node.0.to_string() }
     }
 
-    /// The effective value of exactly this key.
+    /// The effective value of exactly this key. As in Kafka, a dynamic `log.retention.ms` resets
+    /// `log.retention.hours` to its default, and likewise for the other synonyms.
     pub(super) fn get(&self, key: &str) -> Option<&str> {
-        SOURCES.into_iter().find_map(|source| self.get_from(source, key))
+        let is_dynamic = |key| SOURCES[..2].iter().any(|it| self.get_from(*it, key).is_some());
+        let mut groups = TOPIC_CONFIGS.iter().filter_map(|it| it.synonyms.split_first());
+        match groups.any(|(first, others)| others.contains(&key) && is_dynamic(first)) {
+            true => self.get_from(Source::Default, key),
+            false => SOURCES.into_iter().find_map(|source| self.get_from(source, key)),
+        }
     }
 
     /// Like [`NodeConfigs::get`], without Kafka's default.
