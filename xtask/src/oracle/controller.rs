@@ -159,7 +159,11 @@ impl Controller {
             let resource =
                 json!({"resourceType": 16, "resourceName": "marker", "configs": configs});
             let body = json!({"resources": [resource], "validateOnly": false});
-            self.call(&Call::new(ApiKey::AlterConfigs, body))?;
+            // Java applies new ACLs one at a time, so it can deny this for a moment.
+            let write = Call::new(ApiKey::AlterConfigs, body);
+            wait_for("the Java controller to accept a marker", TIMEOUT, || {
+                Ok((self.call(&write)?["responses"][0]["errorCode"] == 0).then_some(()))
+            })?;
             wait_for("the Java controller to publish its metadata", TIMEOUT, || {
                 let response = self.call(&describe)?;
                 Ok((response["results"][0]["configs"][0]["value"] == value).then_some(()))

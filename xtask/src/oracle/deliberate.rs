@@ -100,6 +100,14 @@ const RULES: &[Rule] = &[
             && it.java.codes == [101]
             && matches!(it.quorate.codes[..], [0 | 35 | 102 | 119])
     }),
+    rule("A resent registration does not shorten it", |it| {
+        it.is(BrokerHeartbeat)
+            && it.sender()["type"] == "RegisterBroker"
+            && it.sender()["inControlledShutdown"] == true
+            && it.both_succeed()
+            && it.java.response["shouldShutDown"] == true
+            && it.quorate.response["isFenced"] == false
+    }),
     rule("A delayed heartbeat cannot unfence a broker after that", |it| {
         (it.sender()["hasStopped"] == true || it.sender()["inControlledShutdown"] == true)
             && it.sender()["fenced"] == true
