@@ -111,8 +111,11 @@ impl<'a> Injector<'a> {
         while result.is_ok() && !self.schedule.is_finished(self.faults.elapsed()) {
             round += 1;
             result = self.round(round).with_context(|| format!("round {round}"));
-            if ends_with_each_kind && self.counts.missing().is_empty() && self.site().repairs > 0 {
-                break;
+            if ends_with_each_kind && self.counts.missing().is_empty() {
+                if self.site().repairs > 0 {
+                    break;
+                }
+                self.schedule.put_back(DamagedDisk);
             }
         }
         let repairs = self.faults.cluster.repairs;

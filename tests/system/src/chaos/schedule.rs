@@ -94,21 +94,29 @@ impl Kind {
         self >= StalledVoter
     }
 
-    fn is_possible(self, state: State) -> bool {
+    /// Returns the kind that must occur before this one becomes possible.
+    fn prerequisite(self, state: State) -> Option<Kind> {
+        let has_java = state.java_controllers > 0;
         match self {
             // Java has no protection against lost data.
-            JavaJoins | DeletedQuorumState | FailedVoterDisk => state.java_controllers == 0,
+            DamagedDisk | DeletedQuorumState | FailedVoterDisk if has_java => Some(JavaLeaves),
+            JavaJoins | DeadVoter | DeadBroker | StalledBroker | IsolatedLeader if has_java => {
+                Some(JavaLeaves)
+            }
+            JavaLeaves | JavaLeads if !has_java => Some(JavaJoins),
+            // The pool can remove a Java voter before it has led.
+            JavaLeads if state.java_voters == 0 => Some(JavaLeaves),
             // A removal by hand can coincide with an automatic one, which leaves two voters.
-            DamagedDisk => state.java_controllers == 0 && state.voters >= 3,
+            DamagedDisk | DeadVoter | RemoveVoter if state.voters < 3 => Some(AddVoter),
             // With more voters, no spare is needed.
-            DeadVoter => state.java_controllers == 0 && state.voters == 3,
-            DeadBroker | StalledBroker | IsolatedLeader => state.java_controllers == 0,
-            JavaLeaves => state.java_controllers > 0,
-            JavaLeads => state.java_voters > 0,
-            AddVoter => state.voters < 5,
-            RemoveVoter => state.voters >= 3,
-            _ => true,
+            DeadVoter if state.voters > 3 => Some(RemoveVoter),
+            AddVoter if state.voters >= 5 => Some(RemoveVoter),
+            _ => None,
         }
+    }
+
+    fn is_possible(self, state: State) -> bool {
+        self.prerequisite(state).is_none()
     }
 
     fn excludes(self, other: Kind) -> bool {
@@ -154,14 +162,11 @@ impl Schedule {
 
     /// Returns the one to three faults of the next round, in the order in which they begin.
     pub(super) fn next_round(&mut self, state: State, random: &mut Random) -> Vec<Kind> {
-        // The pool can remove a Java voter before it has led.
-        if self.deck == [JavaLeads] && state.java_controllers == 0 {
-            self.deck.extend([JavaJoins, JavaLeaves]);
+        if self.deck.is_empty() {
+            self.deck = random.shuffled(Kind::value_variants().iter().chain(&FREQUENT).copied());
         }
-        if !self.is_quick() && !self.deck.iter().any(|kind| kind.is_possible(state)) {
-            let kinds = Kind::value_variants().iter().chain(&FREQUENT).copied();
-            let new = random.shuffled(kinds.filter(|kind| !self.deck.contains(kind)));
-            self.deck.extend(new);
+        if !self.deck.iter().any(|kind| kind.is_possible(state)) {
+            self.deck.extend(self.deck[0].prerequisite(state));
         }
         let size = if self.is_quick() { 3 } else { random.pick(&[1, 2, 2, 3, 3]) };
         let is_java_needed = self.deck.contains(&JavaLeads) && JavaLeads.is_possible(state);
@@ -210,6 +215,7 @@ mod tests {
             for _ in 0..40 {
                 // The pool removes surplus voters in a quiet period.
                 state.voters = random.pick(&[3, state.voters]);
+                state.java_voters *= usize::from(!random.one_in(8));
                 let round = schedule.next_round(state, &mut random);
                 assert!(!round.is_empty());
                 let had_java = state.java_controllers > 0 || round.contains(&JavaJoins);
