@@ -325,7 +325,7 @@ fn leaders_that_change_in_the_middle_leave_each_record_once() {
     for (id, home) in (1..).zip(&homes) {
         let properties = fs::read_to_string(home.config()).expect("readable");
         let more = format!(
-            "controller.quorum.bootstrap.servers={}\ncontroller.quorum.election.timeout.ms=100\n\
+            "controller.quorum.bootstrap.servers={}\n\
              internal.metadata.max.batch.size.in.bytes=1024\n",
             servers.join(",")
         );
