@@ -211,6 +211,8 @@ fn faults(stage: &Stage, release: &Release) -> Result<String> {
             .count();
         ensure!((3..=5).contains(&count), "broker {id} has {count} of 20 replicas");
     }
+    // The clients assign their new topics manually, which overrides a drain.
+    clients.execute("assign-topics 11,12,14")?;
     stage.step("drain", || site.plan("broker drain 13 --wait"))?;
     site.wait_until_empty(13)?;
     stage.step("raise a factor", || site.plan("topic replicas orders --factor 3 --wait"))?;

@@ -76,6 +76,7 @@ public final class Clients {
             case "burst" -> Topics.BURST.release(4);
             case "describe" -> Topics.describe();
             case "try-describe" -> Topics.tryDescribe();
+            case "assign-topics" -> Topics.assign(List.of(words[1].split(",")));
             case "write-to-topics" -> Topics.writeToEach();
             case "make", "delete", "churn" -> Topics.change(
                 words[0], words[1], Integer.parseInt(words[2]), Integer.parseInt(words[3]));

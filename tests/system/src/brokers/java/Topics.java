@@ -27,6 +27,8 @@ final class Topics {
     private static final Map<String, String> LARGE_CONFIGS =
         Map.of("leader.replication.throttled.replicas", "0:1" + ",0:1".repeat(3100));
 
+    private static Map<Integer, List<Integer>> slowAssignment = ALL_BROKERS;
+
     private Topics() {}
 
     /** Creates a topic with one replica on each bootstrap server. */
@@ -61,7 +63,9 @@ final class Topics {
         while (Clients.writing) {
             String name = "topic-" + SLOW_TOPICS.size();
             try {
-                create(new NewTopic(name, ALL_BROKERS));
+                synchronized (Topics.class) {
+                    create(new NewTopic(name, slowAssignment));
+                }
             } catch (RetriableException | InvalidReplicaAssignmentException error) {
                 // There is no active controller, or all brokers are fenced.
                 error.printStackTrace();
@@ -73,6 +77,11 @@ final class Topics {
                 Thread.sleep(1000);
             }
         }
+    }
+
+    /** Sets the brokers of the next topics of {@link #createSlowly}, after any pending request. */
+    static synchronized void assign(List<String> brokers) {
+        slowAssignment = Map.of(0, brokers.stream().map(Integer::valueOf).toList());
     }
 
     /** Writes one message to each topic of {@link #createSlowly}, which must have stopped. */
