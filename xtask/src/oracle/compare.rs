@@ -197,6 +197,33 @@ mod tests {
     }
 
     #[test]
+    fn only_java_may_place_replicas_on_a_broker_that_registered_during_its_shutdown() {
+        let passes = |stopping: &[bool], java: &str, quorate: &str| {
+            let mut state = State::default();
+            for (id, is_stopping) in stopping.iter().enumerate() {
+                state.apply(&json!({
+                    "type": "RegisterBroker", "brokerId": id,
+                    "fenced": false, "inControlledShutdown": is_stopping,
+                }));
+            }
+            let [java, quorate] = [java, quorate].map(|message| {
+                let code = if message.is_empty() { 0 } else { 38 };
+                let response = json!({"results": [{"errorCode": code, "errorMessage": message}]});
+                Outcome { response, codes: vec![code], records: Vec::new(), is_active: true }
+            });
+            let call = Call::new(ApiKey::CreatePartitions, json!({}));
+            judge(&call, &state, &java, &quorate).failure.is_none()
+        };
+        let no_leader = "All brokers are currently fenced or in controlled shutdown.";
+        assert!(passes(&[true, false], no_leader, ""));
+        assert!(passes(&[true, false], "", "only 1 broker(s)"));
+        assert!(!passes(&[true, false], "", "only 2 broker(s)"));
+        assert!(!passes(&[true, false], "", no_leader));
+        assert!(!passes(&[false, false], no_leader, ""));
+        assert!(!passes(&[true], no_leader, ""));
+    }
+
+    #[test]
     fn only_the_order_of_named_results_may_differ() {
         let reverse = |it: &mut Outcome| it.response["results"].as_array_mut().unwrap().reverse();
         assert!(!fails(ApiKey::CreateTopics, reverse));

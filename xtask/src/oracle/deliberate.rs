@@ -102,11 +102,32 @@ const RULES: &[Rule] = &[
     }),
     rule("A resent registration does not shorten it", |it| {
         it.is(BrokerHeartbeat)
-            && it.sender()["type"] == "RegisterBroker"
-            && it.sender()["inControlledShutdown"] == true
+            && has_registered_in_shutdown(it.sender())
             && it.both_succeed()
             && it.java.response["shouldShutDown"] == true
             && it.quorate.response["isFenced"] == false
+    }),
+    rule("and places new replicas on the stopping broker", |it| {
+        let [java, quorate] = it.at.parents;
+        let says = |result: &Value, text: &str| {
+            result["errorCode"] == 38 && result["errorMessage"].text().contains(text)
+        };
+        let (stopping, mut usable): (Vec<_>, Vec<_>) = (it.state.all("broker").into_iter())
+            .partition(|it| it["inControlledShutdown"] == true && it["fenced"] == false);
+        usable.retain(|it| {
+            let (all, cordoned) = (it["logDirs"].list(), it["cordonedLogDirs"].list());
+            all.is_empty() || !all.iter().all(|id| cordoned.contains(id))
+        });
+        let follows_usable = if usable.iter().any(|it| it["fenced"] == false) {
+            says(quorate, &format!("only {} broker(s)", usable.len()))
+                || (quorate["errorCode"] == 0 && says(java, "fenced or in controlled shutdown"))
+        } else {
+            says(quorate, "All brokers are currently fenced")
+        };
+        (it.is(CreateTopics) || it.is(CreatePartitions))
+            && stopping.into_iter().any(has_registered_in_shutdown)
+            && (java["errorCode"] == 0 || java["errorCode"] == 38)
+            && follows_usable
     }),
     rule("A delayed heartbeat cannot unfence a broker after that", |it| {
         (it.sender()["hasStopped"] == true || it.sender()["inControlledShutdown"] == true)
@@ -440,6 +461,11 @@ const RULES: &[Rule] = &[
             && (clears_all || it.clears_stale_elr())
     }),
 ];
+
+/// Whether a broker's last record is a registration that it resent during its controlled shutdown.
+fn has_registered_in_shutdown(broker: &Value) -> bool {
+    broker["type"] == "RegisterBroker" && broker["inControlledShutdown"] == true
+}
 
 fn has_elr(partition: &Value) -> bool {
     [ELR, LAST].iter().any(|field| !partition[field].list().is_empty())
