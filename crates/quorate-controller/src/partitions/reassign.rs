@@ -29,6 +29,17 @@ struct Move<'a> {
     isr: Option<Vec<i32>>,
 }
 
+impl Move<'_> {
+    fn is_repeat(&self) -> bool {
+        self.assignment == Assignment::of(self.partition)
+    }
+
+    /// Repeating the target of a reassignment completes it, if its replicas are in sync.
+    fn changes_nothing(&self) -> bool {
+        self.is_repeat() && self.assignment.completed(self.partition.isr()).is_none()
+    }
+}
+
 /// Handles AlterPartitionReassignments.
 pub(crate) fn reassign(
     active: &mut Active,
@@ -68,7 +79,7 @@ fn reassign_all(
             };
             // The last valid entry of a partition wins. Kafka applies each to the same old state.
             match topic.clone().and_then(|it| validate(turn, &assigner, it, entry, may_resize)) {
-                Ok(next) if next.assignment == Assignment::of(next.partition) => {
+                Ok(next) if next.changes_nothing() => {
                     moves.remove(&next.partition.id());
                 }
                 Ok(next) => {
@@ -87,7 +98,7 @@ fn reassign_all(
         responses.push(ReassignableTopicResponse { name, partitions, ..Default::default() });
     }
 
-    let interferes = moves.values().any(|it| {
+    let interferes = moves.values().filter(|it| !it.is_repeat()).any(|it| {
         active.balancer.conflicts(turn.latest(), it.partition.id(), &it.assignment.target())
     });
     let mut updater = Updater::new(turn, active.brokers.removals());

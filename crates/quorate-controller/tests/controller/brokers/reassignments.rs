@@ -138,6 +138,19 @@ fn a_cancellation_that_removes_the_whole_isr_needs_unclean_elections() {
 }
 
 #[test]
+fn repeating_the_target_completes_a_reassignment_that_an_unclean_election_made_ready() {
+    let mut cluster = Cluster::new();
+    cluster.create(1, vec![moving(&[2, 1], &[1], &[2], &[1])]);
+    cluster.inherit(&[config("unclean.leader.election.enable", "true")]);
+    assert_eq!(reassign(&mut cluster, Some(&[2])), 0);
+    cluster.fence(1);
+    assert_eq!(cluster.partition(0).replicas, [2, 1]);
+    assert_eq!(reassign(&mut cluster, Some(&[2])), 0);
+    assert_eq!(cluster.show(0), "leader 2 isr [2] recovering");
+    assert_eq!(cluster.partition(0).replicas, [2]);
+}
+
+#[test]
 fn a_completion_below_the_min_isr_keeps_the_eligible_replicas() {
     let mut cluster = Cluster::new();
     cluster.create(3, vec![moving(&ALL, &[1, 2, 4], &[3], &[4])]);
@@ -171,6 +184,7 @@ fn joined(min_isr: usize) -> Cluster {
 #[track_caller]
 fn assert_completes_after_45_seconds(cluster: &mut Cluster) {
     cluster.pass(44, &ALL);
+    assert_eq!(reassign(cluster, Some(&[2])), 0);
     cluster.call(&ElectLeadersRequest { topic_partitions: None, ..Default::default() });
     assert_eq!(cluster.show(0), "leader 1 isr [1, 2]");
     cluster.pass(1, &ALL);
