@@ -287,22 +287,54 @@ fn check_idle(cluster: &Cluster) -> Result<bool, Failure> {
 
 /// Partitions can have been offline or moving at the time of planning, or created since.
 fn check_reached(task: Task<'_>, metadata: &Metadata) -> Result<(), Failure> {
-    let left = match task {
+    let left: Vec<_> = match task {
         Task::Factor(topics, factor) => {
             let topics = topics.iter().filter_map(|name| metadata.topic_by_name(name));
             topics
                 .flat_map(|it| metadata.topic_partitions(it.id()))
                 .filter(|it| it.replicas().len() != factor)
-                .count()
+                .collect()
         }
         _ => metadata
             .partitions(None)
             .filter(|it| it.replicas().iter().any(|id| task.drained().contains(id)))
-            .count(),
+            .collect(),
     };
-    if left == 0 {
-        return Ok(());
+    let Some(first) = left.first().map(|it| it.id()) else { return Ok(()) };
+    let topic = metadata.topic(first.topic).map_or("", |it| it.name());
+    let (all, name) = (count(left.len() as u64, "partition"), format!("{topic}-{}", first.index));
+    Err(Failure::new(format!("the plan has left out {all}, starting with {name:?}")).next(
+        "repeat the command once all partitions are online; a plan omits those that were offline, \
+         moving or not yet created",
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::{Epoch, Offset, OffsetAndEpoch};
+    use quorate_metadata::{MetadataImage, bootstrap};
+    use quorate_wire::Uuid;
+    use quorate_wire::metadata::{MetadataRecord, PartitionRecord, TopicRecord};
+
+    use super::*;
+
+    #[test]
+    fn a_partition_that_the_plan_left_out_is_named() {
+        let (mut image, topic_id) = (MetadataImage::default(), Uuid([7; 16]));
+        let version = bootstrap::feature_level("metadata.version", 7).unwrap();
+        image.apply(OffsetAndEpoch::new(Offset(1), Epoch(1)), [(Offset(0), &version[..])]).unwrap();
+        let partition = |partition_id, replicas| {
+            let record = PartitionRecord { topic_id, leader: -1, ..Default::default() };
+            MetadataRecord::Partition(PartitionRecord { partition_id, replicas, ..record })
+        };
+        let topic = TopicRecord { name: "t".into(), topic_id, ..Default::default() };
+        let records =
+            [MetadataRecord::Topic(topic), partition(0, vec![1]), partition(1, vec![1, 2])];
+        image.stage(Offset(1), records).unwrap();
+        assert_eq!(check_reached(Task::Drain(&[3]), image.latest()), Ok(()));
+        for task in [Task::Drain(&[2]), Task::Factor(&["t".into()], 1)] {
+            let message = check_reached(task, image.latest()).unwrap_err().message;
+            assert!(message.contains(r#"1 partition, starting with "t-1""#), "{message}");
+        }
     }
-    Err(Failure::new(format!("the plan has left out {}", count(left as u64, "partition")))
-        .next("repeat the command once all partitions are online"))
 }
