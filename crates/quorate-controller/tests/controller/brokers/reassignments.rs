@@ -1,3 +1,4 @@
+use quorate_controller::balance::State;
 use quorate_core::message::code::*;
 use quorate_wire::message::{
     ElectLeadersRequest, ListPartitionReassignmentsRequest, ListPartitionReassignmentsTopics,
@@ -195,6 +196,18 @@ fn assert_completes_after_45_seconds(cluster: &mut Cluster) {
 fn only_a_move_below_the_min_isr_keeps_its_leader_while_the_new_replica_catches_up() {
     assert_eq!(joined(1).show(0), "leader 2 isr [2]");
     assert_completes_after_45_seconds(&mut joined(2));
+}
+
+#[test]
+fn repeating_the_target_of_a_waiting_move_does_not_pause_its_plan() {
+    let mut cluster = Cluster::new();
+    cluster.create(2, vec![partition(&[1, 2], &[1, 2])]);
+    cluster.store(&[&[3, 2]], &ALL);
+    for isr in [&[1][..], &[1, 2], &[1, 2, 3]] {
+        assert_eq!(cluster.alter(0, isr).error_code, 0);
+    }
+    assert_eq!((reassign(&mut cluster, Some(&[3, 2])), cluster.moving()), (0, vec![0]));
+    assert!(matches!(State::read(cluster.latest()), State::Running { .. }));
 }
 
 #[test]
