@@ -216,7 +216,8 @@ mod tests {
         };
         let no_leader = "All brokers are currently fenced or in controlled shutdown.";
         assert!(passes(&[true, false], no_leader, ""));
-        assert!(passes(&[true, false], "", "only 1 broker(s)"));
+        assert!(passes(&[true, false], "", "factor of 2 with only 1 broker(s)"));
+        assert!(!passes(&[true, false], "", "factor of 1 with only 1 broker(s)"));
         assert!(!passes(&[true, false], "", "only 2 broker(s)"));
         assert!(!passes(&[true, false], "", no_leader));
         assert!(!passes(&[false, false], no_leader, ""));

@@ -119,7 +119,8 @@ const RULES: &[Rule] = &[
             all.is_empty() || !all.iter().all(|id| cordoned.contains(id))
         });
         let follows_usable = if usable.iter().any(|it| it["fenced"] == false) {
-            says(quorate, &format!("only {} broker(s)", usable.len()))
+            let would_fit = (1..=usable.len()).any(|n| says(quorate, &format!("factor of {n} ")));
+            (says(quorate, &format!("only {} broker(s)", usable.len())) && !would_fit)
                 || (quorate["errorCode"] == 0 && says(java, "fenced or in controlled shutdown"))
         } else {
             says(quorate, "All brokers are currently fenced")
