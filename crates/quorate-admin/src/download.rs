@@ -6,19 +6,21 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use quorate_core::message::ErrorCode;
-use quorate_core::{Epoch, Offset, OffsetAndEpoch};
+use quorate_core::{Epoch, OWN_COPY_READER, Offset, OffsetAndEpoch};
 use quorate_rpc::ApiKey;
 use quorate_wire::Uuid;
 use quorate_wire::batch::{self, Batch, BatchError, BatchHeader};
 use quorate_wire::message::{
-    DescribeClusterRequest, DescribeReplicaRequest, DescribeReplicaResponse, FetchPartition,
-    FetchRequest, FetchSnapshotId, FetchSnapshotRequest, FetchSnapshotRequestPartition,
-    FetchSnapshotRequestTopic, FetchTopic, Request,
+    DescribeClusterRequest, DescribeQuorumResponsePartition, DescribeReplicaRequest,
+    DescribeReplicaResponse, FetchPartition, FetchPartitionData, FetchRequest, FetchSnapshotId,
+    FetchSnapshotRequest, FetchSnapshotRequestPartition, FetchSnapshotRequestTopic, FetchTopic,
+    ReplicaState, Request,
 };
 
 use crate::{Admin, BlockingConnection, Error, ErrorKind, QuorumDescription, Result, block_on};
 
 const TOPIC: &str = "__cluster_metadata";
+const ANONYMOUS: i32 = -1;
 const CHUNK_BYTES: i32 = 1 << 20;
 /// Twice the size of Kafka's largest batch.
 const MAX_BATCH_BYTES: usize = 16 << 20;
@@ -50,11 +52,41 @@ pub fn from_leader<T, E: From<Error>>(
     }
 }
 
+/// The node whose log a backup copies.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    Leader,
+    /// The node at the client's first address. It serves its own copy only if it has met another
+    /// history.
+    FirstNode,
+}
+
+impl Source {
+    /// Like [`from_leader`]. A node's own copy is described as if that node had led last.
+    pub fn read<T, E: From<Error>>(
+        self,
+        admin: &Admin,
+        timeout: Duration,
+        mut read: impl FnMut(&QuorumDescription, &mut Download) -> std::result::Result<T, E>,
+    ) -> std::result::Result<T, E> {
+        match self {
+            Source::Leader => from_leader(admin, timeout, read),
+            Source::FirstNode => {
+                let (description, mut download) = Download::open_own_copy(admin)?;
+                read(&description, &mut download)
+            }
+        }
+    }
+}
+
 /// A connection to the leader of one epoch.
 #[derive(Debug)]
 pub struct Download {
     connection: BlockingConnection,
     epoch: i32,
+    /// The replica id in the requests.
+    reader: i32,
     /// Whether the latest request failed in a way that another attempt can overcome.
     is_transient: bool,
 }
@@ -95,7 +127,40 @@ impl Download {
         }
         let connection =
             BlockingConnection::open_with(admin.connector(), &leader.endpoint, REQUEST_TIMEOUT)?;
-        Ok(Download { connection, epoch: leader.partition.leader_epoch, is_transient: false })
+        let epoch = leader.partition.leader_epoch;
+        Ok(Download { connection, epoch, reader: ANONYMOUS, is_transient: false })
+    }
+
+    fn open_own_copy(admin: &Admin) -> Result<(QuorumDescription, Download)> {
+        let Some(endpoint) = admin.bootstrap.first() else {
+            return Err(ErrorKind::NoLeader.error("the client has no address"));
+        };
+        let connection =
+            BlockingConnection::open_with(admin.connector(), endpoint, REQUEST_TIMEOUT)?;
+        // Every node that does not serve its own copy rejects epoch 0, even a leader.
+        let reader = OWN_COPY_READER.0;
+        let mut download = Download { connection, epoch: 0, reader, is_transient: false };
+        let copy = download.fetch_partition(OffsetAndEpoch::default())?;
+        if ErrorCode(copy.error_code) == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
+            download.check(copy.error_code)?;
+        }
+        if copy.error_code != 0 || copy.high_watermark <= 0 {
+            return Err(ErrorKind::Rejected
+                .error(format!("the node at {endpoint} has no history of its own to save"))
+                .next("that needs the alarm two-histories there; back up the leader instead"));
+        }
+        let view = download.view()?;
+        let voters = view.voters.iter();
+        let partition = DescribeQuorumResponsePartition {
+            leader_id: view.node_id,
+            leader_epoch: copy.current_leader.leader_epoch,
+            high_watermark: copy.high_watermark,
+            current_voters: voters
+                .map(|voter| ReplicaState { replica_id: voter.voter_id, ..Default::default() })
+                .collect(),
+            ..Default::default()
+        };
+        Ok((QuorumDescription::new(endpoint.clone(), partition, Vec::new()), download))
     }
 
     /// Whether the leader runs an application: it takes forwarded writes, but serves no brokers.
@@ -107,6 +172,10 @@ impl Download {
     /// Requests the cluster id of a controller.
     pub fn cluster_id(&mut self) -> Result<String> {
         const CONTROLLERS: i8 = 2;
+        if self.reader == OWN_COPY_READER.0 {
+            // Without a leader, a restarted controller has not loaded its metadata.
+            return Ok(self.view()?.cluster_id);
+        }
         let request = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
         let response = self.send(&request)?;
         match ErrorCode(response.error_code) {
@@ -125,20 +194,7 @@ impl Download {
 
     /// Fetches batches that follow `from` and begin below `end`.
     pub fn fetch(&mut self, from: OffsetAndEpoch, end: Offset) -> Result<Fetched> {
-        let partitions = vec![FetchPartition {
-            current_leader_epoch: self.epoch,
-            fetch_offset: from.offset.0,
-            last_fetched_epoch: from.epoch.0,
-            partition_max_bytes: CHUNK_BYTES,
-            ..Default::default()
-        }];
-        let (topic, topic_id) = (TOPIC.to_owned(), Uuid::METADATA_TOPIC);
-        let topics = vec![FetchTopic { topic, topic_id, partitions, ..Default::default() }];
-        let request = FetchRequest { topics, max_bytes: CHUNK_BYTES, ..Default::default() };
-        let response = self.send(&request)?;
-        self.check(response.error_code)?;
-        let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
-        let partition = partition.ok_or_else(|| invalid("no partition"))?;
+        let partition = self.fetch_partition(from)?;
         self.check(partition.error_code)?;
         let (offset, epoch) = (partition.snapshot_id.end_offset, partition.snapshot_id.epoch);
         if offset > from.offset.0 {
@@ -158,6 +214,24 @@ impl Download {
             return Err(invalid(format!("no records at offset {}", from.offset)));
         }
         Ok(Fetched::Batches(batches))
+    }
+
+    fn fetch_partition(&mut self, from: OffsetAndEpoch) -> Result<FetchPartitionData> {
+        let partitions = vec![FetchPartition {
+            current_leader_epoch: self.epoch,
+            fetch_offset: from.offset.0,
+            last_fetched_epoch: from.epoch.0,
+            partition_max_bytes: CHUNK_BYTES,
+            ..Default::default()
+        }];
+        let (topic, topic_id) = (TOPIC.to_owned(), Uuid::METADATA_TOPIC);
+        let topics = vec![FetchTopic { topic, topic_id, partitions, ..Default::default() }];
+        let mut request = FetchRequest { topics, max_bytes: CHUNK_BYTES, ..Default::default() };
+        request.replica_state.replica_id = self.reader;
+        let response = self.send(&request)?;
+        self.check(response.error_code)?;
+        let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
+        partition.ok_or_else(|| invalid("no partition"))
     }
 
     /// Like [`fetch`](Download::fetch), for a client that starts again if the records are gone.
@@ -198,7 +272,12 @@ impl Download {
         }];
         let name = TOPIC.to_owned();
         let topics = vec![FetchSnapshotRequestTopic { name, partitions, ..Default::default() }];
-        let request = FetchSnapshotRequest { topics, max_bytes: CHUNK_BYTES, ..Default::default() };
+        let request = FetchSnapshotRequest {
+            replica_id: self.reader,
+            topics,
+            max_bytes: CHUNK_BYTES,
+            ..Default::default()
+        };
         let response = self.send(&request)?;
         self.check(response.error_code)?;
         let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();

@@ -214,9 +214,11 @@ impl Replica {
         let mut alarms = Vec::new();
         let mut add = |kind, node, message| alarms.push(Alarm { kind, node, message });
         let me = self.config.node;
+        let two_histories = self.two_histories_alarm();
         for ((kind, node), (until, message)) in &self.incidents.recent {
             let is_resolved = *kind == AlarmKind::ElectionBlocked && self.has_live_leader()
-                || (*kind, *node) == (AlarmKind::RetiredVoter, me) && self.retirement.is_retired;
+                || (*kind, *node) == (AlarmKind::RetiredVoter, me) && self.retirement.is_retired
+                || *kind == AlarmKind::TwoHistories && two_histories.is_some();
             if now < *until && !is_resolved {
                 add(*kind, *node, message.clone());
             }
@@ -230,8 +232,8 @@ impl Replica {
         if let Some(fault) = self.integrity_fault.as_ref().filter(|_| !self.refuses_leader()) {
             add(AlarmKind::IntegrityFault, me, format!("node {me}: {fault}"));
         }
-        if let Some(message) = self.two_histories_alarm() {
-            add(AlarmKind::TwoHistories, me, message);
+        if let Some((node, message)) = two_histories {
+            add(AlarmKind::TwoHistories, node, message);
         }
         if let Some(status) = self.repair_status() {
             add(AlarmKind::UnderRepair, me, format!("node {me} is {status}"));

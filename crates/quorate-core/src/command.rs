@@ -19,6 +19,7 @@ use crate::repair::Loss;
 use crate::replica::{Replica, StartError};
 use crate::role::{Follower, Role};
 use crate::transfer::TransferError;
+use crate::voters::VoterSet;
 
 /// Any input to a running replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -48,6 +49,7 @@ pub enum Command {
     Acknowledge(FetchRequest),
     /// Like `BeginRead`, but the round does not wait for those in flight.
     BeginOverlappingRead,
+    SnapshotVoters(Option<VoterSet>),
 }
 
 /// The immediate result of a [`Command`]. All later effects are in the [`Output`].
@@ -92,11 +94,16 @@ impl Replica {
                 Role::Follower(Follower { comparison: Some(it), .. }) => it.batch = batch,
                 _ => self.set_last_batch(batch),
             },
+            Command::SnapshotVoters(voters) => self.set_snapshot_voters(voters),
             Command::Restart(recovered, loss) => {
                 let (config, outbox) = (self.config.clone(), self.outbox.restarted());
                 let known = Committed { is_exact: false, ..self.known_committed() };
                 let committed = self.history.stored.map(|_| known);
-                let stored = Stored { is_retired: self.retirement.is_retired, committed };
+                let stored = Stored {
+                    is_retired: self.retirement.is_retired,
+                    committed,
+                    contradiction: self.dispute.stored,
+                };
                 match Replica::create(config, *recovered, loss, stored, outbox, now, output) {
                     Ok(replica) => *self = replica,
                     Err(error) => return Reply::RestartFailed(error),
@@ -169,6 +176,15 @@ impl Replica {
         let is_loaded = self.comparison().map_or(self.has_last_batch(), |it| it.batch.is_some());
         if let Some(record) = self.record_to_compare().filter(|_| !is_loaded) {
             self.handle_untimed(Command::LastBatch(read(record.offset)));
+        }
+    }
+
+    /// Supplies the voters in the first batch of a FetchSnapshot response. `read` runs only if they
+    /// are needed. Call this before each such response.
+    #[doc(hidden)]
+    pub fn load_snapshot_voters(&mut self, read: impl FnOnce() -> Option<VoterSet>) {
+        if self.snapshot_to_check().is_some() {
+            self.handle_untimed(Command::SnapshotVoters(read()));
         }
     }
 

@@ -8,8 +8,9 @@
 #[cfg(test)]
 mod tests;
 
+use crate::contradiction::Refusal;
 use crate::ids::Instant;
-use crate::message::VoteRequest;
+use crate::message::{Request, VoteRequest};
 use crate::repair::Loss;
 use crate::replica::Replica;
 
@@ -36,14 +37,24 @@ pub enum Guard {
     /// The log is empty and no bootstrap server has responded (`identity.rs`). A campaign could
     /// create a second quorum beside an existing one.
     AwaitingBootstrap,
+    /// The leader contradicts committed records, and has not shown yet whether it is one of the
+    /// voters (`contradiction.rs`). If it is, this replica must halt.
+    UnidentifiedLeader,
+    /// The leader of this epoch has another history, or cannot prove that it has not. The replica
+    /// treats it as silent.
+    RefusedLeader,
+    /// A sole voter has met another quorum. If it led again, it would use that quorum's epoch.
+    ContradictedSoleVoter,
 }
 
 /// An action that a [`Guard`], such as failed storage or lost data, can forbid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Permission {
-    /// Send requests, and accept records and the high watermark from a leader. A resigned leader
-    /// sends EndQuorumEpoch even without this permission.
+    /// Send requests. A resigned leader sends EndQuorumEpoch even without this permission.
     Replicate,
+    /// Fetch from the leader and accept its records and high watermark. Name that leader to the
+    /// application, which forwards to it, and to other fetchers.
+    Follow,
     /// Fetch under its own id, so that its offset counts towards the high watermark.
     Acknowledge,
     /// Accept BeginQuorumEpoch, which confirms the leader's reads (`read.rs`).
@@ -56,18 +67,25 @@ pub(crate) enum Permission {
     Resume,
     /// Request to become a voter (auto-join), or to update its own voter entry.
     Join,
+    /// Request a read index, and complete a linearizable read.
+    Read,
+    /// Take a later epoch from a request, and so pass it on to the peers of another history.
+    Learn,
 }
 
 impl Guard {
     /// Every guard, the most restrictive first.
-    pub const ALL: [Guard; 10] = [
+    pub const ALL: [Guard; 13] = [
         Guard::StorageFailed,
         Guard::Retired,
         Guard::IntegrityFault,
+        Guard::UnidentifiedLeader,
         Guard::Repair(Loss::Unknown),
         Guard::Repair(Loss::ElectionState),
         Guard::Repair(Loss::Votes),
         Guard::Repair(Loss::Records),
+        Guard::RefusedLeader,
+        Guard::ContradictedSoleVoter,
         Guard::UnverifiedHistory,
         Guard::AwaitingBootstrap,
         Guard::ChangedVoterList,
@@ -79,15 +97,18 @@ impl Guard {
     fn permits(self, permission: Permission) -> bool {
         let (yes, no) = (true, false);
         let row = match self {
-            //                               Replicate Acknowledge Confirm Vote Campaign Resume Join
-            Guard::StorageFailed         => [no,       no,         no,     no,  no,      no,    no],
-            Guard::IntegrityFault        => [no,       no,         yes,    no,  no,      no,    no],
-            Guard::Repair(Loss::Records) => [yes,      yes,        yes,    no,  no,      no,    no],
-            Guard::Repair(_)             => [yes,      no,         no,     no,  no,      no,    no],
-            Guard::UnverifiedHistory     => [yes,      no,         yes,    yes, yes,     no,    yes],
-            Guard::Retired               => [no,       no,         no,     no,  no,      no,    no],
-            Guard::AwaitingBootstrap     => [yes,      yes,        yes,    yes, no,      yes,   yes],
-            Guard::ChangedVoterList      => [yes,      yes,        yes,    yes, yes,     yes,   yes],
+            //                               Replicate Follow Acknowledge Confirm Vote Campaign Resume Join Read Learn
+            Guard::StorageFailed         => [no,       no,    no,         no,     no,  no,      no,    no,  no,  no],
+            Guard::IntegrityFault        => [no,       no,    no,         yes,    no,  no,      no,    no,  no,  no],
+            Guard::UnidentifiedLeader    => [yes,      no,    no,         no,     no,  no,      no,    no,  no,  yes],
+            Guard::RefusedLeader         => [yes,      no,    no,         no,     yes, yes,     yes,   no,  no,  yes],
+            Guard::ContradictedSoleVoter => [yes,      yes,   yes,        yes,    yes, no,      no,    no,  yes, yes],
+            Guard::Repair(Loss::Records) => [yes,      yes,   yes,        yes,    no,  no,      no,    no,  yes, yes],
+            Guard::Repair(_)             => [yes,      yes,   no,         no,     no,  no,      no,    no,  yes, yes],
+            Guard::UnverifiedHistory     => [yes,      yes,   no,         yes,    yes, yes,     no,    yes, no,  yes],
+            Guard::Retired               => [no,       no,    no,         no,     no,  no,      no,    no,  no,  yes],
+            Guard::AwaitingBootstrap     => [yes,      yes,   yes,        yes,    yes, no,      yes,   yes, yes, yes],
+            Guard::ChangedVoterList      => [yes,      yes,   yes,        yes,    yes, yes,     yes,   yes, yes, yes],
         };
         row[permission as usize]
     }
@@ -108,8 +129,16 @@ impl Replica {
             || self.repair.as_ref().is_some_and(|repair| test(Guard::Repair(repair.loss)))
             || test(Guard::Retired) && self.retirement.is_retired
             || test(Guard::ChangedVoterList) && self.list_change.is_some()
-            || test(Guard::UnverifiedHistory) && self.record_to_compare().is_some()
+            || test(Guard::UnverifiedHistory)
+                && (self.record_to_compare().is_some() || self.snapshot_to_check().is_some())
             || test(Guard::AwaitingBootstrap) && self.awaits_bootstrap()
+            || self.dispute.refusal.as_ref().is_some_and(|refusal| match refusal {
+                Refusal::Unidentified { .. } => test(Guard::UnidentifiedLeader),
+                Refusal::Foreign(_) | Refusal::Incomparable(_) => test(Guard::RefusedLeader),
+            })
+            || test(Guard::ContradictedSoleVoter)
+                && self.dispute.stored.is_some()
+                && self.is_only_voter()
     }
 
     /// Whether every active guard permits an action. Inlining leaves only the relevant tests.
@@ -127,6 +156,25 @@ impl Replica {
     pub(crate) fn may_vote_for(&self, request: &VoteRequest) -> bool {
         let is_confirmation = self.confirms_empty_log(request) && self.may(Permission::Replicate);
         (self.may(Permission::Vote) || is_confirmation) && self.list_admits(request)
+    }
+
+    /// Applies [`Permission::Learn`] to a request.
+    #[inline]
+    pub(crate) fn ignores_epoch_of(&self, request: &Request) -> bool {
+        let epoch = match request {
+            // An identity probe changes nothing, and its sender may be waiting to halt or go on.
+            Request::Vote(vote) if !crate::discovery::is_probe(vote) => vote.epoch,
+            Request::BeginQuorumEpoch(begin) => begin.epoch,
+            Request::EndQuorumEpoch(end) => end.epoch,
+            _ => return false,
+        };
+        epoch > self.epoch && !self.may(Permission::Learn)
+    }
+
+    /// Applies [`Permission::Read`].
+    #[doc(hidden)]
+    pub fn may_read(&self) -> bool {
+        self.may(Permission::Read)
     }
 
     /// Whether this replica can start an election now. With a stuck write, it would have to resign

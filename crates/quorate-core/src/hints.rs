@@ -50,6 +50,9 @@ impl Replica {
         kind: RequestKind,
         why: Unreachable,
     ) {
+        if kind == RequestKind::IdentityProbe && peer.is_replica() {
+            return self.on_leader_probe(cx, Err(why));
+        }
         if kind == RequestKind::IdentityProbe {
             return self.on_identity_probe(cx, peer, Err(why));
         }

@@ -4,18 +4,18 @@
 //! Differs from Kafka, which forgets its high watermark at a restart, and compares only offsets and
 //! epochs.
 
-use alloc::format;
-use alloc::string::String;
+mod snapshot;
 
 use bytes::Bytes;
 
-use crate::ids::{Offset, OffsetAndEpoch};
+pub(crate) use self::snapshot::SnapshotCheck;
+use crate::contradiction::Contradiction;
+use crate::ids::{Instant, Offset, OffsetAndEpoch};
 use crate::message::{FetchOutcome, FetchResponse, Received};
 use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::Role;
 use crate::rpc::Handled;
-use crate::wording::term;
 
 /// An offset below which a replica has known its log to be committed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -31,13 +31,16 @@ pub struct Stored {
     /// The result of [`Replica::is_retired`].
     pub is_retired: bool,
     /// The result of [`Replica::known_committed`]. With `None`, the replica compares no batches,
-    /// and its driver need not call [`Replica::load_last_batch`] before Fetch responses.
+    /// and its driver need not call [`Replica::load_last_batch`] before Fetch responses, or
+    /// [`Replica::load_snapshot_voters`] before FetchSnapshot responses.
     pub committed: Option<Committed>,
+    /// The result of [`Replica::contradiction`].
+    pub contradiction: Option<Contradiction>,
 }
 
 impl From<bool> for Stored {
     fn from(is_retired: bool) -> Stored {
-        Stored { is_retired, committed: None }
+        Stored { is_retired, ..Stored::default() }
     }
 }
 
@@ -46,8 +49,6 @@ pub(crate) struct History {
     pub(crate) stored: Option<Committed>,
     /// This replica has led, or has found no contradiction in its latest leader's log.
     is_verified: bool,
-    /// A leader has contradicted a committed record.
-    is_contradicted: bool,
 }
 
 /// A follower's pending comparison. Every Fetch in that role belongs to it until it ends.
@@ -59,6 +60,17 @@ pub(crate) struct Comparison {
     pub(crate) batch: Option<Bytes>,
 }
 
+/// What the response to a comparison shows.
+enum Evidence {
+    SameBatch,
+    /// The logs diverge here, below the committed offset.
+    Contradiction(OffsetAndEpoch),
+    /// The local batch is unreadable.
+    NoLocalBatch,
+    /// This snapshot has replaced the leader's batch.
+    OnlySnapshot(OffsetAndEpoch),
+}
+
 impl History {
     pub(crate) fn new(stored: Option<Committed>, log_end: Offset) -> History {
         let stored = stored.map(|stored| match stored.offset <= log_end {
@@ -66,6 +78,11 @@ impl History {
             false => Committed { offset: log_end, is_exact: false },
         });
         History { stored, ..History::default() }
+    }
+
+    /// Makes the next leader need a comparison, whoever it is.
+    pub(crate) fn distrust(&mut self) {
+        self.is_verified = false;
     }
 
     /// Notes a high watermark, which makes up for what a crash has cost the stored offset.
@@ -84,9 +101,18 @@ impl Replica {
         Committed { offset: stored.offset.max(self.committed), ..stored }
     }
 
+    /// The end of the records that a leader of this replica's history must have. No such leader
+    /// truncates the log of a sole voter, whose vote it needed.
+    pub(crate) fn protected_end(&self) -> Offset {
+        if self.dispute.stored.is_some() && self.is_only_voter() {
+            return self.log.end();
+        }
+        self.known_committed().offset
+    }
+
     /// Begins a comparison with the leader that this replica has just started to follow.
     pub(crate) fn begin_comparison(&mut self) {
-        let end = self.known_committed().offset;
+        let end = self.protected_end();
         let is_needed = self.history.stored.is_some()
             && end > self.log.start()
             && self.record_to_compare().is_none();
@@ -101,7 +127,9 @@ impl Replica {
 
     /// Whether a leader needs no comparison, provided that it has addressed this replica.
     pub(crate) fn trusts(&self, leader: crate::NodeId) -> bool {
-        self.history.is_verified && self.voters().find(leader).is_some()
+        self.history.is_verified
+            && self.dispute.stored.is_none()
+            && self.voters().find(leader).is_some()
     }
 
     pub(crate) fn end_comparison(&mut self) {
@@ -129,80 +157,63 @@ impl Replica {
         }
     }
 
-    /// Ends the comparison. Without proof of two histories, the next ordinary Fetch decides.
+    /// Handles the response to a comparison. Without proof of two histories, the next ordinary
+    /// Fetch decides.
     #[cold]
     pub(crate) fn compare_committed(
         &mut self,
         cx: &mut Context<'_>,
         response: &FetchResponse<Received>,
     ) -> Handled {
-        let Some(Comparison { record, batch }) = self.comparison() else { return Handled::BackOff };
-        let contradiction = match &response.outcome {
+        let Some(Comparison { record, batch }) = self.comparison() else {
+            return Handled::BackOff;
+        };
+        let evidence = match &response.outcome {
             FetchOutcome::Records(received) => match received.batches.first() {
-                Some(theirs) if (theirs.base..theirs.end).contains(record) => {
-                    let differs = batch.as_ref().is_some_and(|ours| *ours != theirs.bytes);
-                    differs.then(|| self.log.end_and_epoch())
-                }
+                Some(theirs) if (theirs.base..theirs.end).contains(record) => match batch {
+                    Some(ours) if *ours == theirs.bytes => Evidence::SameBatch,
+                    Some(_) => Evidence::Contradiction(self.log.end_and_epoch()),
+                    None => Evidence::NoLocalBatch,
+                },
                 // The leader's log ends just before the record. Any other empty response is retried.
                 None if response.high_watermark == Some(*record) => {
-                    Some(OffsetAndEpoch::new(*record, self.epoch))
+                    Evidence::Contradiction(OffsetAndEpoch::new(*record, self.epoch))
                 }
                 _ => return Handled::BackOff,
             },
-            // A higher offset is that of a snapshot which has replaced the record.
-            FetchOutcome::Diverging(end) => {
-                (Offset::ZERO..*record).contains(&end.offset).then_some(*end)
+            FetchOutcome::Diverging(end) if (Offset::ZERO..*record).contains(&end.offset) => {
+                Evidence::Contradiction(*end)
             }
-            FetchOutcome::Snapshot(_) => None,
+            // A higher offset is that of a snapshot which has replaced the record.
+            FetchOutcome::Diverging(id) | FetchOutcome::Snapshot(id) => Evidence::OnlySnapshot(*id),
         };
-        if let Some(at) = contradiction {
-            return self.on_contradiction(cx, at);
+        match evidence {
+            Evidence::Contradiction(at) => {
+                return self.on_contradiction(cx, at);
+            }
+            Evidence::SameBatch => self.dispute.stored = None,
+            Evidence::NoLocalBatch => {}
+            Evidence::OnlySnapshot(id) => {
+                if !self.admit_snapshot(cx, id) {
+                    return Handled::Done;
+                }
+            }
         }
+        self.accept_leader(cx.now);
+        Handled::Done
+    }
+
+    /// Ends the comparison with a leader that has just responded.
+    fn accept_leader(&mut self, now: Instant) {
         self.end_comparison();
         if let Role::Follower(role) = &mut self.role {
-            role.on_receiving(cx.now + self.config.fetch_timeout);
+            role.on_receiving(now + self.config.fetch_timeout);
         }
-        Handled::Done
     }
 
     /// Whether a snapshot has a later epoch than the last committed record, but no later offset.
     pub(crate) fn contradicts_snapshot(&self, id: OffsetAndEpoch) -> bool {
         let end = self.known_committed().offset;
         id.offset <= end && id.epoch > self.log.epoch_before(end)
-    }
-
-    /// Refuses a leader whose log lacks a record that this replica knows to be committed.
-    pub(crate) fn on_contradiction(&mut self, cx: &mut Context<'_>, at: OffsetAndEpoch) -> Handled {
-        self.history.is_contradicted |= !self.is_election_state_lost();
-        self.refuse_leader(cx, "lacks records that this node knows to be committed", at);
-        Handled::BackOff
-    }
-
-    /// The text of the alarm `two-histories`.
-    pub(crate) fn two_histories_alarm(&self) -> Option<String> {
-        let fault = self.integrity_fault.as_ref().filter(|_| self.history.is_contradicted)?;
-        let (me, leader) = (self.config.node, fault.leader);
-        let format = match self.voters_offset() {
-            Some(_) => "`quorate format --no-initial-controllers`",
-            None => "`quorate format --repair`",
-        };
-        Some(format!(
-            "node {me} has committed records, below offset {}, that leader {leader} (epoch {}) \
-             does not have, so it keeps its log and does not follow. {}To keep the history of node \
-             {me}, stop node {leader} and its followers, and then restart the nodes that refuse \
-             it. To keep the history of node {leader}, stop the nodes that refuse it. Once the \
-             kept side has a leader, move the directories of the stopped nodes aside, and start \
-             them on new ones from {}",
-            fault.high_watermark,
-            fault.epoch,
-            term("First stop the brokers, which can set their partitions aside. ", ""),
-            term(
-                format!(
-                    "{format}. Before you start the brokers, see two-histories in \
-                     docs/operating/troubleshooting.md"
-                ),
-                "`Format::joining`".into()
-            )
-        ))
     }
 }

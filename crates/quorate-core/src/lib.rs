@@ -27,6 +27,8 @@ mod append;
 #[doc(hidden)]
 pub mod command;
 pub mod config;
+#[doc(hidden)]
+pub mod contradiction;
 mod discovery;
 mod error_code;
 #[doc(hidden)]
@@ -70,3 +72,5 @@ pub use ids::{
 #[doc(hidden)]
 pub use rate_limit::RateLimit;
 pub use replica::{Replica, StartError};
+#[doc(hidden)]
+pub use rpc::OWN_COPY_READER;

@@ -275,8 +275,7 @@ impl Replica {
         if let Role::Follower(role) = &self.role
             && let Some(index) = role.read_index
             && self.log.last_epoch() == self.epoch
-            && self.record_to_compare().is_none()
-            && self.may(Permission::Replicate)
+            && self.may(Permission::Read)
         {
             let known = index.min(self.log.end());
             if known > self.committed {

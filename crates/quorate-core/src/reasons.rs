@@ -11,6 +11,7 @@ pub const NO_QUORUM: &str = "a majority of the voters stopped fetching";
 pub const WRITE_STUCK: &str = "its oldest write is stuck";
 pub const STORAGE_FAILED: &str = "storage failed";
 pub const STATE_MACHINE_RESIGNED: &str = "its state machine resigned";
+pub const RESIGNATION_OVER: &str = "resignation is over";
 pub const SHUTTING_DOWN: &str = "shutting down";
 pub const REMOVED: &str = "it was removed from the voters";
 

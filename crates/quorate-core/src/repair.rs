@@ -138,7 +138,7 @@ impl Replica {
     pub fn can_restart(&self) -> bool {
         matches!(&self.role, Role::Follower(role) if role.download.is_none())
             && self.outbox.oldest_unfinished().is_none()
-            && self.may(Permission::Replicate)
+            && self.may(Permission::Follow)
             && !self.is_shutting_down()
     }
 

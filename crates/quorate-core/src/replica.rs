@@ -10,7 +10,9 @@ use core::time::Duration;
 
 use crate::alarms::Incidents;
 use crate::config::{Config, Recovered};
+use crate::contradiction::Dispute;
 use crate::discovery::Discovery;
+use crate::guard::Permission;
 use crate::history::{History, Stored};
 use crate::ids::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
 use crate::io::{
@@ -52,6 +54,7 @@ pub struct Replica {
     /// never decreases, and the log is never truncated below it.
     pub(crate) committed: Offset,
     pub(crate) history: History,
+    pub(crate) dispute: Dispute,
     /// Whether the latest committed voter set has this replica. A removal sets `removed_at`.
     pub(crate) was_voter: bool,
     pub(crate) removed_at: Option<Offset>,
@@ -151,6 +154,7 @@ impl Hash for Replica {
             high_watermark,
             committed,
             history,
+            dispute,
             was_voter,
             removed_at,
             finishing,
@@ -178,7 +182,7 @@ impl Hash for Replica {
         // The configuration never changes, so the node id identifies it.
         (config.node, epoch, voted, role, log, voters, repair).hash(state);
         (self.awaits_bootstrap(), discovery, list_change, retirement).hash(state);
-        (high_watermark, committed, history, outbox, rng, integrity_fault).hash(state);
+        (high_watermark, committed, history, dispute, outbox, rng, integrity_fault).hash(state);
         (persisted, announced_leader, storage_failed, shutdown).hash(state);
         (was_voter, removed_at, finishing, chunk_bytes, download_backoff).hash(state);
     }
@@ -325,6 +329,7 @@ impl Replica {
             high_watermark: None,
             committed,
             history: History::new(stored.committed, recovered.log_end),
+            dispute: Dispute::default(),
             removed_at: recovered.removed_at,
             finishing: None,
             chunk_bytes: config.fetch_snapshot_max_bytes,
@@ -349,6 +354,7 @@ impl Replica {
             config,
         };
         replica.retirement.is_retired = stored.is_retired;
+        replica.dispute.stored = stored.contradiction;
         replica.list_change = replica.find_list_change(recovered.election.as_ref(), last_change);
         let mut cx = Context::new(now, output);
         replica.resume(&mut cx, recovered.election);
@@ -368,11 +374,11 @@ impl Replica {
     }
 
     /// The endpoint of the current leader, which can be this replica, on the listener that
-    /// replicas use between each other.
+    /// replicas use between each other. It is `None` if this replica refuses to follow that leader.
     pub fn leader_endpoint(&self) -> Option<&crate::Endpoint> {
         match &self.role {
             Role::Leader(_) => self.config.endpoints.get(&self.config.default_listener),
-            Role::Follower(follower) => {
+            Role::Follower(follower) if self.may(Permission::Follow) => {
                 follower.fallback.as_ref().or(follower.endpoints.get(&self.config.default_listener))
             }
             _ => None,
@@ -480,7 +486,10 @@ impl Replica {
                 _ if !self.storage_failed && self.crosses_recovery(now, &request) => {
                     self.outbox.respond_now(cx, id, Response::TopLevel(REJECTION));
                 }
-                _ if self.storage_failed || self.may_cross_recovery(&request) => {
+                _ if self.storage_failed
+                    || self.may_cross_recovery(&request)
+                    || self.ignores_epoch_of(&request) =>
+                {
                     let response = Response::TopLevel(ErrorCode::BROKER_NOT_AVAILABLE);
                     self.outbox.respond_now(cx, id, response);
                 }
@@ -489,6 +498,12 @@ impl Replica {
                     self.on_begin_quorum_epoch(cx, id, &via, request)
                 }
                 Request::EndQuorumEpoch(request) => self.on_end_quorum_epoch(cx, id, &via, request),
+                Request::Fetch(request) if self.serves_own_copy(request.replica) => {
+                    self.fetch_own_copy(cx, id, request)
+                }
+                Request::FetchSnapshot(request) if self.serves_own_copy(request.replica) => {
+                    self.fetch_own_snapshot(cx, id, &request)
+                }
                 Request::Fetch(request) => self.on_fetch_request(cx, id, via, request),
                 Request::FetchSnapshot(request) => self.on_fetch_snapshot(cx, id, &via, &request),
                 Request::AddVoter(request) => self.on_add_voter(cx, id, request),
@@ -647,10 +662,12 @@ impl Replica {
 
     /// Reports a new leader or epoch to listeners. This replica is reported as leader only once its
     /// first record is committed, so that its state machine has seen all records of older epochs.
+    /// A leader that it refuses is not reported, so that nothing is forwarded there.
     fn announce_leader(&mut self, cx: &mut Context<'_>) {
         let leader = match &self.role {
             Role::Leader(_) => self.high_watermark.map(|_| self.config.node),
-            _ => self.other_leader(),
+            _ if self.may(Permission::Follow) => self.other_leader(),
+            _ => None,
         };
         let now = Some((self.epoch, leader));
         if self.announced_leader != now {

@@ -25,6 +25,10 @@ impl Rng {
         z ^ (z >> 31)
     }
 
+    pub(crate) fn number(&mut self) -> u32 {
+        (self.next() >> 32) as u32
+    }
+
     /// A random number in `0..bound`, or 0 if `bound` is 0.
     pub(crate) fn below(&mut self, bound: usize) -> usize {
         let bound = u64::try_from(bound).unwrap_or(u64::MAX).max(1);

@@ -130,6 +130,7 @@ impl Replica {
             "epoch {epoch} has the leader {known:?} already, not {leader}"
         );
         self.enter_epoch(epoch);
+        self.end_leader_probe();
         self.discovery.handovers.remove(&leader);
         let role = Follower::new(leader, endpoints, cx.now + self.config.fetch_timeout);
         self.enter(cx, Role::Follower(role), reason);
@@ -242,6 +243,7 @@ impl Replica {
         if epoch > self.epoch {
             self.epoch = epoch;
             self.voted = None;
+            self.dispute.on_new_epoch();
         }
     }
 

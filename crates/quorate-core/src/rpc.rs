@@ -8,6 +8,7 @@ mod end_quorum_epoch;
 mod endpoint_probe;
 mod fetch;
 mod fetch_snapshot;
+mod own_copy;
 mod own_voter;
 mod remove_voter;
 mod update_kraft_version;
@@ -22,6 +23,7 @@ use core::time::Duration;
 
 pub(crate) use self::endpoint_probe::EndpointProbes;
 pub(crate) use self::fetch::{MAX_RECORD_BYTES, max_wait};
+pub use self::own_copy::OWN_COPY_READER;
 use crate::guard::Permission;
 use crate::ids::{Endpoints, Epoch, Instant, NodeId, Offset, ReplicaKey};
 use crate::io::{CorrelationId, Destination, RequestId};
@@ -55,6 +57,7 @@ impl Replica {
         }
         self.send_repair_probes(cx);
         self.send_identity_probes(cx);
+        self.send_leader_probe(cx);
         self.send_own_voter(cx);
         match &self.role {
             Role::Prospective(_) | Role::Candidate(_) => self.send_votes(cx),
@@ -137,6 +140,9 @@ impl Replica {
                     }
                     (RequestKind::RepairProbe, Response::Fetch(response)) => {
                         return self.on_repair_probe_response(cx, from, &response);
+                    }
+                    (RequestKind::IdentityProbe, Response::Vote(response)) if from.is_replica() => {
+                        return self.on_leader_probe(cx, Ok(&response));
                     }
                     (RequestKind::IdentityProbe, Response::Vote(response)) => {
                         self.on_identity_probe(cx, from, Ok(response.error));
@@ -311,6 +317,7 @@ impl Replica {
         epoch: Epoch,
         leader: NodeId,
         endpoints: &Endpoints,
+        recipient: Option<ReplicaKey>,
         reason: &'static str,
     ) -> Result<(), Refusal> {
         if epoch == self.epoch
@@ -318,6 +325,9 @@ impl Replica {
             && known != leader
         {
             self.raise_conflicting_leader(cx.now, epoch, leader);
+            if known == self.config.node {
+                self.on_unelected_leader(cx, leader);
+            }
             return Err(Refusal::Invalid(format!(
                 "node {leader} {CLAIMS_TO_LEAD} {epoch}, whose leader is node {known}"
             )));
@@ -327,11 +337,13 @@ impl Replica {
         } else {
             self.known_endpoints(leader)
         };
-        let is_trusted = self.trusts(leader);
+        let is_addressed = self.is_addressed(recipient);
+        let is_trusted = is_addressed && self.trusts(leader);
         self.maybe_follow(cx, epoch, Some(leader), endpoints, reason);
         if is_trusted {
             self.end_comparison();
         }
+        self.on_leader_announced(cx, is_addressed);
         Ok(())
     }
 
@@ -346,6 +358,11 @@ impl Replica {
         endpoints: Endpoints,
         reason: &'static str,
     ) -> bool {
+        if let Some(leader) = leader
+            && epoch > self.epoch
+        {
+            self.on_unelected_leader(cx, leader);
+        }
         let stored = match &self.role {
             Role::Unattached(_) | Role::Candidate(_) => Some(0),
             Role::Prospective(role) => Some(role.endpoints.len()),

@@ -114,7 +114,7 @@ impl Replica {
                     && !is_shutting_down
                     && let Some(epoch) = self.epoch.next()
                 {
-                    self.become_unattached(cx, epoch, None, "resignation is over");
+                    self.become_unattached(cx, epoch, None, reasons::RESIGNATION_OVER);
                     return true;
                 }
             }

@@ -222,16 +222,18 @@ impl Replica {
         keeps
     }
 
-    pub(crate) fn refuse_leader(
-        &mut self,
-        cx: &mut Context<'_>,
-        reason: &'static str,
-        at: OffsetAndEpoch,
-    ) {
+    fn refuse_leader(&mut self, cx: &mut Context<'_>, reason: &'static str, at: OffsetAndEpoch) {
+        self.note_refused_leader(reason);
+        if let Some(fault) = self.fault_at(at) {
+            self.enter_integrity_fault(cx, fault);
+        }
+    }
+
+    /// Records for the alarm `changed-voter-list` why this replica does not follow its leader.
+    pub(crate) fn note_refused_leader(&mut self, reason: &'static str) {
         if let (Some(leader), Some(change)) = (self.leader(), &mut self.list_change) {
             change.refusal = Some((leader, reason));
         }
-        self.enter_integrity_fault(cx, at);
     }
 
     pub(crate) fn on_leader_change_record(&mut self, offset: Offset, voters: &[NodeId]) {

@@ -227,7 +227,11 @@ impl<R: Replies> Driver<R> {
         let attendance = Attendance::new(&core, spares.as_deref().map(Spares::delay));
         let alarms = Alarms::new(leader, formatted_ms, wall_ms, attendance);
         let mut output = Output::default();
-        let stored = Stored { is_retired, committed: Some(reader.committed_at_open()) };
+        let stored = Stored {
+            is_retired,
+            committed: Some(reader.committed_at_open()),
+            contradiction: reader.contradiction_at_open(),
+        };
         let replica = Replica::start_guarded(core, recovered, loss, stored, now, &mut output)?;
         let mut driver = Driver {
             replica,
@@ -366,8 +370,10 @@ impl<R: Replies> Driver<R> {
             Ok(response) if self.replica.awaits(id) => self.check_divergence(now, from, response),
             other => other,
         };
-        if matches!(response, Ok(Response::Fetch(_))) {
-            self.load_last_batch();
+        match &response {
+            Ok(Response::Fetch(_)) => self.load_last_batch(),
+            Ok(Response::FetchSnapshot(chunk)) => self.load_snapshot_voters(chunk),
+            _ => {}
         }
         let was_retired = self.replica.is_retired(now);
         self.step(now, Input::Response { id, response });
@@ -524,6 +530,7 @@ impl<R: Replies> Driver<R> {
             deadline: self.output.deadline,
         });
         let writes = self.actions.writes.len();
+        self.store_contradiction();
         self.queue_writes(now);
         self.queue_snapshot_writes(now);
         if let Some(output) = recorded {

@@ -65,7 +65,7 @@ impl Disk {
                 ..Disk::default()
             },
             Start::Empty => Disk { loss: Some(Loss::Unknown), ..Disk::default() },
-            Start::Formatted | Start::EditedList { .. } => Disk::default(),
+            Start::Formatted | Start::Contradicted | Start::EditedList { .. } => Disk::default(),
         }
     }
 

@@ -14,7 +14,9 @@ use std::sync::Once;
 
 use bytes::Bytes;
 use quorate_core::command::{Command, Reply};
+use quorate_core::contradiction::Contradiction;
 use quorate_core::guard::Guard;
+use quorate_core::history::Stored;
 use quorate_core::io::{
     CorrelationId, Event, Input, Message, NotAppended, Output, ProposalId, RequestId, Timeout,
     Write, WriteId,
@@ -31,7 +33,7 @@ use crate::batches::{BatchId, Batches};
 use crate::cluster::{Cluster, node_at};
 use crate::disk::{Disk, DiskWrite};
 use crate::intern::fingerprint;
-use crate::scenario::Injection;
+use crate::scenario::{Injection, Start};
 
 thread_local! {
     static IN_THE_CORE: Cell<bool> = const { Cell::new(false) };
@@ -224,9 +226,14 @@ impl Node {
         let recovered = disk.recovered(cluster.bootstrap.clone(), batches);
         let mut output = Output::default();
         let now = Instant::default();
-        let replica =
-            guarded(|| Replica::start_with_loss(config, recovered, disk.loss, now, &mut output))?
-                .map_err(|error| format!("does not start: {error}"))?;
+        let mut stored = Stored::default();
+        if matches!(cluster.scenario.start, Start::Contradicted) {
+            let log_end = OffsetAndEpoch::default();
+            stored.contradiction = Some(Contradiction { id: 0, leader: NodeId(1), log_end });
+        }
+        let start =
+            || Replica::start_guarded(config, recovered, disk.loss, stored, now, &mut output);
+        let replica = guarded(start)?.map_err(|error| format!("does not start: {error}"))?;
         let mut node = Node {
             place,
             replica,
@@ -466,6 +473,8 @@ impl Node {
                 }
                 Event::HighWatermark(offset) => self.committed = offset,
                 Event::Truncated { generation, .. } => self.generation = generation,
+                Event::IntegrityFault(_)
+                    if cluster.scenario.has(|event| event == Injection::Contradict) => {}
                 Event::IntegrityFault(fault) => {
                     return Err(format!("reports lost committed data: {fault}"));
                 }

@@ -26,6 +26,8 @@ pub(crate) enum Start {
     Formatted,
     /// Every voter starts with [`Loss::Unknown`].
     Empty,
+    /// Every node has stored a contradiction.
+    Contradicted,
     /// The first of the `previous` static voters wrote two batches in epoch 1. `batches` is the
     /// number of them on each node.
     EditedList {
@@ -51,6 +53,10 @@ pub(crate) enum Injection {
     FailStorage,
     /// A recovered quorum rejects the node's request.
     Reject,
+    /// The leader's response to a Fetch contradicts the node's committed records.
+    Contradict,
+    /// The leader denies that it has the recorded directory.
+    DenyIdentity,
     BeginRead,
     BeginOverlappingRead,
     /// A follower receives the confirmed read index.
@@ -187,6 +193,15 @@ pub(crate) const GUARDS: &[Scenario] = &[
     .with_streams(),
     Scenario::new(Bound { name: "failed-storage", ..SMALL }, &[(ANY, FailStorage), (ANY, Restart)]),
     Scenario::new(Bound { name: "retired", ..DELAYED }, &[(ANY, FetchProgress), (ANY, Reject)]),
+    // A voter halts, or goes on without its own leader. Both must keep Raft's invariants.
+    Scenario::new(
+        Bound { name: "contradicted", ..DELAYED },
+        &[(ANY, Contradict), (ANY, DenyIdentity)],
+    ),
+    Scenario {
+        start: Start::Contradicted,
+        ..Scenario::new(Bound { name: "sole-voter", voters: 1, crashes: 1, ..SMALL }, &[])
+    },
     Scenario::new(Bound { name: "bootstrap", searching: true, timeouts: 1, ..DELAYED }, &[]),
     Scenario::new(Bound { name: "snapshots", proposals: 2, ..SMALL }, &[(ANY, ForgetSnapshots)]),
     Scenario::edited(Bound { name: "replaced-voter", ..DELAYED }, &[3, 0, 1], [2, 1, 0]),

@@ -6,6 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use quorate_core::NodeId;
+use quorate_core::contradiction::RELEASE_VARIABLE;
 use quorate_core::wording::term;
 use quorate_driver::apply::{Applier, ApplyQueue};
 use quorate_driver::driver::{Driver, DriverConfig, StopReason};
@@ -314,10 +315,25 @@ fn start_driver<F: FileSystem>(
     driver_config.formatted_ms = directory.formatted_ms();
     driver_config.voter_policy = voter_policy;
     driver_config.has_fast_reads = true;
-    let (recovered, store) = directory.into_parts();
+    let (recovered, mut store) = directory.into_parts();
+    release_contradiction(&mut store).map_err(StartError::Storage)?;
     driver_config.is_retired = store.is_retired();
     let (driver, queue) = Driver::start(driver_config, recovered, store.reader(), wall_ms())?;
     Ok((driver, queue, store))
+}
+
+/// Removes a stored contradiction that the environment names. That is the way out for a container
+/// in which the operator cannot delete the file.
+fn release_contradiction<F: FileSystem>(store: &mut Store<F>) -> Result<(), StorageError> {
+    let Ok(released) = std::env::var(RELEASE_VARIABLE) else { return Ok(()) };
+    let Some(stored) = store.reader().contradiction_at_open() else { return Ok(()) };
+    let id = stored.name();
+    if !released.split(',').any(|name| name.trim().eq_ignore_ascii_case(&id)) {
+        tracing::warn!(id, "{RELEASE_VARIABLE} does not name this node's file two-histories");
+        return Ok(());
+    }
+    tracing::warn!(id, "removing the file two-histories, as {RELEASE_VARIABLE} requests");
+    store.release_contradiction()
 }
 
 fn listen_error(listener: &ListenerConfig, source: std::io::Error) -> StartError {

@@ -75,6 +75,8 @@ pub(crate) enum Step {
         epoch: Ordering,
         end: Ordering,
     },
+    /// Waits until the founder runs, does not lead, and raises `two-histories`.
+    AwaitStoppedFounder,
     /// Gives the stopped nodes empty directories, which ends their history.
     Format(Range<usize>),
     /// Installs a recovery with these voters on the nodes, from the log of the first node.
@@ -277,29 +279,42 @@ impl Script<'_> {
         self.steps.push(Step::AwaitVoters(all.clone()));
         self.kill_leader();
         self.sleep(3 * SECOND);
-        // The others are stopped, or cannot reach the founder.
         let stopped = self.random.pick(&[1, 2, all.end, all.end]);
+        // The founder is alone until it has a record. An empty log belongs to no history.
         self.steps.extend([Step::Stop(0..stopped), Step::Partition(1), drain(plan)]);
         self.steps.extend([
             Step::WipeFounder,
             Step::Start(0, all.clone()),
-            Step::AwaitVoters(0..1),
+            Step::AwaitRecords(0..1),
         ]);
         let epoch = self.random.pick(&[Ordering::Less, Ordering::Equal, Ordering::Greater]);
         let end = self.random.pick(&[Ordering::Less, Ordering::Greater]);
-        self.steps.extend([Step::AdvanceFounder { epoch, end }, Step::Partition(0)]);
-        self.start(1..stopped, |_| all.clone());
-        self.sleep(election_time(plan));
-        // A restart clears the fault, but must not make a node follow the founder.
-        let node = 1 + self.random.index(others.len());
-        self.steps.extend([Step::Stop(node..node + 1), Step::Start(node, all.clone())]);
-        self.sleep(election_time(plan));
+        self.steps.push(Step::AdvanceFounder { epoch, end });
+        let first_stopped = self.random.index(2);
+        self.steps.extend([Step::Stop(first_stopped..1), Step::Partition(0)]);
+        for node in self.shuffled(first_stopped..stopped) {
+            self.steps.push(Step::Start(node, all.clone()));
+            self.restart_at_random(plan, 0..1);
+        }
+        for _ in 0..self.random.below(4) {
+            self.restart_at_random(plan, all.clone());
+        }
 
-        self.kills_leaders = false;
-        self.steps.extend([Step::Stop(0..1), drain(plan)]);
-        self.restart(others.clone(), all.clone());
-        self.steps.extend([Step::AwaitHealthy(others), drain(plan), Step::Format(0..1)]);
-        self.steps.extend([Step::Partition(0), Step::Start(0, all)]);
+        // The intact voters need no command, although the founder keeps running.
+        self.steps.extend([Step::Start(0, all.clone()), Step::AwaitHealthy(others)]);
+        self.steps.extend([Step::AwaitStoppedFounder, Step::Stop(0..1), drain(plan)]);
+        self.steps.extend([Step::Format(0..1), Step::Start(0, all)]);
+    }
+
+    /// Pauses, and in half of the cases restarts the founder or another of the nodes.
+    fn restart_at_random(&mut self, plan: &Plan, nodes: Range<usize>) {
+        let pause = self.random.pick(&[50 * MS, election_time(plan)]);
+        self.sleep(pause);
+        if self.random.percent(50) {
+            let other = nodes.start + self.random.index(nodes.len());
+            let node = self.random.pick(&[0, other]);
+            self.steps.extend([Step::Stop(node..node + 1), Step::Start(node, 0..plan.nodes())]);
+        }
     }
 
     /// In half of the runs, the second node first copies records from the sole voter.

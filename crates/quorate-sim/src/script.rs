@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use quorate_core::config::{Config, Recovered};
+use quorate_core::history::Stored;
 use quorate_core::io::{Event, Input, Message, RequestId, SnapshotWrite, Write, WriteId};
 use quorate_core::message::{
     ControlRecord, CurrentLeader, ErrorCode, FetchOutcome, FetcherHighWatermark, Received, Request,
@@ -15,7 +16,6 @@ use quorate_core::repair::Loss;
 use quorate_core::voters::VoterSet;
 use quorate_core::{Endpoint, Instant, NodeId, Offset, ReplicaKey};
 use quorate_rpc::stream::Mark;
-use quorate_storage::Committed;
 
 /// A replica's inputs and outputs since its last start.
 #[derive(Clone, Debug, Default)]
@@ -48,8 +48,7 @@ impl Recording {
         config: &Config,
         recovered: &Recovered,
         loss: Option<Loss>,
-        is_retired: bool,
-        committed: Committed,
+        stored: Stored,
     ) -> Recording {
         let lost = match loss {
             None => "",
@@ -58,10 +57,15 @@ impl Recording {
             Some(Loss::Unknown) => " lost=unknown",
             Some(_) => " lost=records",
         };
-        let retired = if is_retired { " retired" } else { "" };
+        let retired = if stored.is_retired { " retired" } else { "" };
+        let contradicted = stored
+            .contradiction
+            .map_or(String::new(), |stored| format!(" contradicted={}", stored.leader));
+        let committed = stored.committed.unwrap_or_default();
         let clean = if committed.is_exact { " clean-stop" } else { "" };
         let committed = format!(" committed={}{clean}", committed.offset);
-        let commands = vec![opening(config, recovered) + lost + retired + &committed];
+        let commands =
+            vec![opening(config, recovered) + lost + retired + &contradicted + &committed];
         Recording { steps: vec![Step { commands, ..Step::default() }] }
     }
 

@@ -132,6 +132,7 @@ fn scenario_of_guard(guard: &str) -> &'static str {
         "Repair(Votes)" => "start-scripts",
         "Repair(Unknown)" => "empty-volumes",
         "ChangedVoterList" | "UnverifiedHistory" | "IntegrityFault" => "voter-list",
+        "UnidentifiedLeader" | "RefusedLeader" | "ContradictedSoleVoter" => "wiped-founder",
         "Retired" => "retired",
         _ => "default",
     }

@@ -80,6 +80,8 @@ pub(crate) struct World<'a, W: Workload> {
     facts: Facts,
     checkers: Vec<(&'static str, Box<dyn Checker>)>,
     other_history: Option<histories::OtherHistory>,
+    /// The first epoch that the wiped founder has taken from another node.
+    founder_took: Option<quorate_core::Epoch>,
     operator: Option<Operator>,
     spares: Option<spares::Spares>,
     pub(crate) counters: Counters,
@@ -253,6 +255,7 @@ impl<'a, W: Workload> World<'a, W> {
             facts,
             checkers: checkers::all(),
             other_history: None,
+            founder_took: None,
             operator: Operator::new(plan, seed),
             spares: spares::Spares::new(plan),
             counters: Counters::default(),

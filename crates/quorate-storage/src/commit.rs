@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use quorate_core::contradiction::Contradiction;
 use quorate_core::history::Committed;
 use quorate_core::io::{ElectionState, WriteId};
 use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch};
@@ -193,6 +194,17 @@ impl<F: FileSystem> Committer<F> {
     #[doc(hidden)]
     pub fn retire(&mut self) -> Result<(), StorageError> {
         self.unless_failed(|this| crate::retired::write(&this.fs, &this.log_dir))
+    }
+
+    /// Stores or removes durably that this log has met another history.
+    #[doc(hidden)]
+    pub fn store_contradiction(
+        &mut self,
+        contradiction: Option<Contradiction>,
+    ) -> Result<(), StorageError> {
+        self.unless_failed(|this| {
+            crate::contradiction::write(&this.fs, &this.log_dir, contradiction)
+        })
     }
 
     /// See [`Store::await_other_voters`](crate::Store::await_other_voters). `is_new` tells that

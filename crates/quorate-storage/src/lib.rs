@@ -27,7 +27,8 @@
 //! The file `quorate-synced` records what is durable, so that recovery can tell a torn write from
 //! lost data (see [`repair`]). It is overwritten without a sync after an `Append` or `MoveStart`,
 //! and with a sync after an `ElectionState` and before a `Truncate` or `Install`. Another thread
-//! writes `quorate-committed`, which needs no order with these writes.
+//! writes `quorate-committed`, which needs no order with these writes. The file `two-histories` is
+//! durable before any write that was submitted after it.
 //!
 //! # Snapshots
 //!
@@ -68,6 +69,7 @@ pub mod backup;
 pub mod checkpoint;
 mod commit;
 mod committed;
+mod contradiction;
 mod epoch_checkpoint;
 mod error;
 #[doc(hidden)]

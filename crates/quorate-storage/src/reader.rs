@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_core::contradiction::Contradiction;
 use quorate_core::history::Committed;
 use quorate_core::{Epoch, Offset};
 use quorate_wire::batch::BatchHeader;
@@ -28,6 +29,7 @@ pub struct LogReader<F: FileSystem> {
     shared: Arc<Shared<F>>,
     dir: PathBuf,
     pub(crate) committed: Committed,
+    pub(crate) contradiction: Option<Contradiction>,
 }
 
 impl<F: FileSystem> LogReader<F> {
@@ -37,6 +39,7 @@ impl<F: FileSystem> LogReader<F> {
             shared: log.shared().clone(),
             dir: log.dir().to_owned(),
             committed: Committed::default(),
+            contradiction: None,
         }
     }
 
@@ -44,6 +47,12 @@ impl<F: FileSystem> LogReader<F> {
     #[doc(hidden)]
     pub fn committed_at_open(&self) -> Committed {
         self.committed
+    }
+
+    /// The contradiction that the directory had when it was opened.
+    #[doc(hidden)]
+    pub fn contradiction_at_open(&self) -> Option<Contradiction> {
+        self.contradiction
     }
 
     /// The batch that contains this offset, if it is in the log and readable.

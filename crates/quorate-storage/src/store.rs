@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_core::contradiction::Contradiction;
 use quorate_core::history::Committed;
 use quorate_core::io::ElectionState;
 use quorate_core::wording::term;
@@ -79,6 +80,7 @@ pub struct Store<F: FileSystem> {
     is_new: bool,
     is_retired: bool,
     committed: Committed,
+    contradiction: Option<Contradiction>,
     lock: F::Lock,
 }
 
@@ -126,6 +128,9 @@ impl<F: FileSystem> Store<F> {
         let reader = LogReader::new(recovered.committer.log());
         let mut committed = CommittedFile::new(fs.clone(), &log_dir, reader).read(snapshot_end)?;
         committed.is_exact &= evidence.has_stopped();
+        let log = recovered.committer.log();
+        let contradiction =
+            crate::contradiction::recover(&fs, &log_dir, log.extent(log.end()).end)?;
         Ok(Opened {
             meta,
             election: recovered.election,
@@ -146,6 +151,7 @@ impl<F: FileSystem> Store<F> {
                 is_new,
                 is_retired,
                 committed,
+                contradiction,
                 lock,
             },
         })
@@ -176,6 +182,20 @@ impl<F: FileSystem> Store<F> {
         self.is_retired
     }
 
+    /// Removes the stored contradiction, because the operator has chosen a history. Call it before
+    /// [`reader`](Store::reader).
+    ///
+    /// # Errors
+    ///
+    /// An I/O error.
+    #[doc(hidden)]
+    pub fn release_contradiction(&mut self) -> Result<(), StorageError> {
+        if self.contradiction.take().is_some() {
+            self.committer.store_contradiction(None)?;
+        }
+        Ok(())
+    }
+
     /// The last LeaderChange record that recovery found in the log, and its offset.
     #[doc(hidden)]
     pub fn last_leader_change(&self) -> Option<&(Offset, ControlRecord)> {
@@ -190,6 +210,7 @@ impl<F: FileSystem> Store<F> {
     /// An I/O error.
     pub fn accept_loss(mut self) -> Result<(), StorageError> {
         self.committed_file().remove()?;
+        self.release_contradiction()?;
         self.committer.leave_uncertain_epoch()?;
         self.committer.finish_repair()?;
         self.close()
@@ -204,6 +225,7 @@ impl<F: FileSystem> Store<F> {
     pub fn reader(&self) -> LogReader<F> {
         let mut reader = LogReader::new(self.committer.log());
         reader.committed = self.committed;
+        reader.contradiction = self.contradiction;
         reader
     }
 

@@ -9,6 +9,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use quorate_core::contradiction::Contradiction;
 use quorate_core::history::Committed;
 use quorate_core::io::WriteId;
 
@@ -115,6 +116,14 @@ impl Submitter {
         self.lane.changed.notify_one();
     }
 
+    /// Queues [`Committer::store_contradiction`], which has no event. It is durable before any later
+    /// write begins. Returns at once.
+    #[doc(hidden)]
+    pub fn store_contradiction(&self, contradiction: Option<Contradiction>) {
+        self.lane.lock().contradiction = Some(contradiction);
+        self.lane.changed.notify_one();
+    }
+
     /// Has the committed offset stored, without delaying any write. Returns at once.
     #[doc(hidden)]
     pub fn store_committed(&self, committed: Committed) {
@@ -163,6 +172,8 @@ struct Queue {
     /// The number of queued writes that precede the end of the repair.
     finish_repair_after: Option<usize>,
     retires: bool,
+    /// The next content of the file `two-histories`, which overtakes the queued writes.
+    contradiction: Option<Option<Contradiction>>,
     /// A failed write of the committed offset.
     error: Option<StorageError>,
     stopping: bool,
@@ -170,10 +181,10 @@ struct Queue {
 }
 
 impl Queue {
-    /// Takes the queued writes, but none behind the end of a repair.
+    /// Takes the queued writes, but none behind the end of a repair or a contradiction.
     fn take(&mut self) -> Vec<(WriteId, StoreWrite)> {
         match &mut self.finish_repair_after {
-            _ if self.error.is_some() => Vec::new(),
+            _ if self.error.is_some() || self.contradiction.is_some() => Vec::new(),
             Some(count) => self.writes.drain(..std::mem::take(count)).collect(),
             None => std::mem::take(&mut self.writes),
         }
@@ -199,6 +210,9 @@ impl Lane {
             }
             if std::mem::take(&mut queue.retires) {
                 return Next::Retire;
+            }
+            if let Some(contradiction) = queue.contradiction.take() {
+                return Next::Contradiction(contradiction);
             }
             let writes = queue.take();
             if !writes.is_empty() {
@@ -238,6 +252,7 @@ enum Next {
     Writes(Vec<(WriteId, StoreWrite)>),
     FinishRepair,
     Retire,
+    Contradiction(Option<Contradiction>),
     Fail(StorageError),
     Timeout,
     Stop,
@@ -292,6 +307,10 @@ fn commit_until_stopped<F: FileSystem>(
             }
             Next::Retire => {
                 committer.retire()?;
+                continue;
+            }
+            Next::Contradiction(contradiction) => {
+                committer.store_contradiction(contradiction)?;
                 continue;
             }
             Next::Timeout => {

@@ -1,10 +1,13 @@
 //! Real `kv` processes, driven over their sockets.
 
+use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 use std::process::Command;
 
-use quorate_testkit::{End, Process, TIMEOUT, free_ports, stdout_of, wait_for};
+use quorate_testkit::{
+    End, Process, Signal, TIMEOUT, free_ports, matching_lines, stdout_of, wait_for,
+};
 use tempfile::TempDir;
 
 const KV: &str = env!("CARGO_BIN_EXE_kv");
@@ -245,4 +248,79 @@ fn a_client_of_protocol_3_takes_and_releases_a_lock() {
     ] {
         assert_eq!(client.call(command), response, "{command}");
     }
+}
+
+impl Cluster {
+    fn wait_for_log(&self, id: usize, text: &str) {
+        let log = self.dir.path().join(format!("{id}.log"));
+        let seen = || Ok(matching_lines(&log, |line| line.contains(text))?.pop());
+        wait_for(&format!("{text:?} from node {id}"), TIMEOUT, seen).unwrap();
+    }
+
+    fn log_dir(&self, id: usize) -> std::path::PathBuf {
+        self.dir.path().join(id.to_string()).join("__cluster_metadata-0")
+    }
+
+    /// Leaves node 0 with acknowledged writes that the other two lack, after node 1 was restored
+    /// from a copy. Returns the three nodes, once node 0 has found that out.
+    fn fork(&self) -> Vec<(Process, Client)> {
+        let mut nodes = Vec::from_iter((0..3).map(|id| self.start(id, 1000)));
+        let mut first = self.connect(0);
+        first.wait_for("SET k shared", "+OK");
+        nodes.drain(1..).for_each(|(process, _)| _ = process.end(End::Terminate).unwrap());
+        let (dir, copy) = (self.dir.path().join("1"), self.dir.path().join("copy"));
+        stdout_of(Command::new("cp").arg("-a").arg(&dir).arg(&copy)).unwrap();
+        let second = self.start(1, 1000);
+        (0..100).for_each(|key| first.wait_for(&format!("SET key{key} value"), "+OK"));
+        first.wait_for("SET k lost", "+OK");
+
+        nodes[0].0.signal(Signal::STOP).unwrap();
+        drop(second);
+        fs::remove_dir_all(&dir).unwrap();
+        fs::rename(&copy, &dir).unwrap();
+        // Each election raises the epoch, until it is above that of node 0.
+        for _ in 0..3 {
+            nodes.truncate(1);
+            nodes.extend((1..3).map(|id| self.start(id, 1000)));
+            nodes[2].1.wait_for("SET k newer", "+OK");
+        }
+        nodes[0].0.signal(Signal::CONT).unwrap();
+        self.wait_for_log(0, "This node has stopped voting and fetching");
+        nodes
+    }
+}
+
+#[test]
+fn a_node_with_another_history_serves_no_read() {
+    let cluster = Cluster::format(3);
+    let mut nodes = cluster.fork();
+    nodes[2].1.wait_for("SET k newest", "+OK");
+    for command in ["GET k", "SET k forwarded"] {
+        let response = nodes[0].1.call(command);
+        assert!(response.starts_with('-'), "{command}: {response}");
+    }
+    nodes[2].1.wait_for("GET k", "newest");
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn a_restart_keeps_the_only_copy_after_the_leaders_retention() {
+    let cluster = Cluster::format(3);
+    let mut nodes = cluster.fork();
+    drop(nodes.remove(0));
+    let segment = format!("{:020}.log", 0);
+    let log = fs::read(cluster.log_dir(0).join(&segment)).unwrap();
+    assert!(log.windows(4).any(|bytes| bytes == b"lost"));
+    (0..150).for_each(|key| nodes[1].1.wait_for(&format!("SET key{key} other"), "+OK"));
+    let large = request(&format!("SET large {}", "x".repeat(1 << 20)));
+    wait_for("the retention", 5 * TIMEOUT, || {
+        nodes[1].1.send(&large);
+        Ok((1..3).all(|id| !cluster.log_dir(id).join(&segment).exists()).then_some(()))
+    })
+    .unwrap();
+
+    let (_node, mut client) = cluster.start(0, 1000);
+    cluster.wait_for_log(0, "starts too late to compare it");
+    assert!(client.call("GET k").starts_with('-'));
+    assert!(log.starts_with(&fs::read(cluster.log_dir(0).join(&segment)).unwrap()));
 }

@@ -9,7 +9,7 @@ use quorate_core::guard::Guard;
 use quorate_core::ids::Offset;
 use quorate_core::io::{Event, Input, Message, Output, RequestId, Write};
 use quorate_core::message::{ErrorCode, Request, Response};
-use quorate_core::repair::Loss;
+use quorate_core::repair::{Loss, PROBE_OFFSET};
 
 #[derive(Debug, Default)]
 pub(super) struct GuardRules {
@@ -55,7 +55,10 @@ impl GuardRules {
             }
         }
         for guard in replica.guards().filter(|guard| self.before.contains(guard)) {
-            let may_campaign = matches!(guard, Guard::ChangedVoterList | Guard::UnverifiedHistory);
+            let may_campaign = matches!(
+                guard,
+                Guard::ChangedVoterList | Guard::UnverifiedHistory | Guard::RefusedLeader
+            );
             assert!(may_campaign || !becomes(output, "prospective"), "campaigns under {guard:?}");
             let stands = becomes(output, "candidate") || replica.leading_epoch().is_some();
             assert!(!(stands && forbids_votes(guard)), "candidate or leader under {guard:?}");
@@ -82,8 +85,13 @@ fn has_stopped(guard: Guard) -> bool {
     matches!(guard, Guard::StorageFailed | Guard::IntegrityFault)
 }
 
+fn refuses_leader(guard: Guard) -> bool {
+    matches!(guard, Guard::UnidentifiedLeader | Guard::RefusedLeader)
+}
+
 fn forbids_votes(guard: Guard) -> bool {
-    has_stopped(guard) || matches!(guard, Guard::Repair(_) | Guard::Retired)
+    has_stopped(guard)
+        || matches!(guard, Guard::Repair(_) | Guard::Retired | Guard::UnidentifiedLeader)
 }
 
 fn has_lost_epoch(guard: Guard) -> bool {
@@ -104,6 +112,8 @@ fn must_reject(guard: Guard, request: &Request) -> bool {
 fn may_send(guard: Guard, request: &Request) -> bool {
     match request {
         Request::Fetch(_) | Request::FetchSnapshot(_) if has_stopped(guard) => false,
+        Request::FetchSnapshot(_) if refuses_leader(guard) => false,
+        Request::Fetch(fetch) if refuses_leader(guard) => fetch.offset == PROBE_OFFSET,
         Request::Fetch(fetch) if fetch.replica.id.is_replica() => {
             !has_lost_epoch(guard) && guard != Guard::UnverifiedHistory
         }
@@ -119,6 +129,11 @@ fn may_send(guard: Guard, request: &Request) -> bool {
 
 fn may_write(guard: Guard, write: &Write) -> bool {
     match write {
+        Write::Append(_) | Write::Install { .. } | Write::Truncate { .. }
+            if refuses_leader(guard) =>
+        {
+            false
+        }
         Write::Append(_) | Write::Install { .. } => !has_stopped(guard),
         Write::Truncate { .. } => !has_stopped(guard) && guard != Guard::UnverifiedHistory,
         _ => guard != Guard::StorageFailed,

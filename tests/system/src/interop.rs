@@ -7,6 +7,7 @@ pub mod audit;
 mod brokers;
 mod dump_log;
 mod eligibility;
+mod founder;
 pub(crate) mod history;
 mod inherit;
 mod inspect;
@@ -81,8 +82,10 @@ pub(crate) enum Options {
     Target(target::Options),
     /// Voter changes of each implementation under a leader of the other.
     Voters(voters::Options),
-    /// A static quorum with a Java voter grows and shrinks; a wiped Java founder is refused.
+    /// A static quorum with a Java voter grows and shrinks.
     Resize,
+    /// A wiped voter that is formatted as a new cluster stops neither the quorum nor a broker.
+    Founder,
     /// Mutated frames against a quorum of Quorate nodes.
     Mutations(mutations::Options),
     /// A Quorate voter catches up from a Java leader over a link of 250 kB/s.
@@ -106,6 +109,7 @@ pub(crate) fn cases(options: Options) -> Vec<Case> {
         Options::Security(options) => security::cases(&options),
         Options::Snapshots(options) => snapshots::cases(&options),
         Options::Resize => resize::cases(),
+        Options::Founder => founder::cases(),
         Options::Spares => spares::cases(),
         Options::Target(options) => target::cases(&options),
         Options::Voters(options) => voters::cases(&options),

@@ -58,9 +58,12 @@ pub(super) fn are_rivals(
     second: &DescribeReplicaResponse,
 ) -> bool {
     let leads = |view: &DescribeReplicaResponse| view.role == "leader";
-    let stands_apart = |view: &DescribeReplicaResponse| {
-        leads(view) || (view.integrity_fault.is_some() && !view.voters.is_empty())
+    let refuses = |view: &DescribeReplicaResponse| {
+        view.integrity_fault.is_some()
+            || super::reported(view).iter().any(|alarm| alarm.kind == FindingKind::TwoHistories)
     };
+    let stands_apart =
+        |view: &DescribeReplicaResponse| leads(view) || (refuses(view) && !view.voters.is_empty());
     (leads(first) && stands_apart(second) || leads(second) && stands_apart(first))
         && !shares_a_voter(first, second)
 }

@@ -7,24 +7,35 @@ use core::time::Duration;
 use super::Permission::{self, *};
 use super::*;
 use crate::config::{Config, Recovered};
+use crate::contradiction::Contradiction;
 use crate::ids::*;
 use crate::io::{ElectionState, Input, IntegrityFault, Message, Output, RequestId};
 use crate::message::*;
 use crate::outbox::Context;
-use crate::repair::Repair;
-use crate::role::{Follower, Role};
+use crate::repair::{PROBE_OFFSET, Repair};
+use crate::role::{Candidate, Follower, Role, Tally};
 use crate::voters::VoterSet;
 
-const PERMISSIONS: [Permission; 7] =
-    [Replicate, Acknowledge, Confirm, Vote, Campaign, Resume, Join];
+const PERMISSIONS: [Permission; 10] =
+    [Replicate, Follow, Acknowledge, Confirm, Vote, Campaign, Resume, Join, Read, Learn];
 
 fn forbidden(guard: Guard) -> &'static [Permission] {
     match guard {
-        Guard::StorageFailed | Guard::Retired => &PERMISSIONS,
-        Guard::IntegrityFault => &[Replicate, Acknowledge, Vote, Campaign, Resume, Join],
+        Guard::StorageFailed => &PERMISSIONS,
+        Guard::Retired => {
+            &[Replicate, Follow, Acknowledge, Confirm, Vote, Campaign, Resume, Join, Read]
+        }
+        Guard::IntegrityFault => {
+            &[Replicate, Follow, Acknowledge, Vote, Campaign, Resume, Join, Read, Learn]
+        }
+        Guard::UnidentifiedLeader => {
+            &[Follow, Acknowledge, Confirm, Vote, Campaign, Resume, Join, Read]
+        }
+        Guard::RefusedLeader => &[Follow, Acknowledge, Confirm, Join, Read],
+        Guard::ContradictedSoleVoter => &[Campaign, Resume, Join],
         Guard::Repair(Loss::Records) => &[Vote, Campaign, Resume, Join],
         Guard::Repair(_) => &[Acknowledge, Confirm, Vote, Campaign, Resume, Join],
-        Guard::UnverifiedHistory => &[Acknowledge, Resume],
+        Guard::UnverifiedHistory => &[Acknowledge, Resume, Read],
         Guard::AwaitingBootstrap => &[Campaign],
         Guard::ChangedVoterList => &[],
     }
@@ -68,6 +79,17 @@ fn grown_from(count: u8) -> Replica {
     start(Config { static_voters: voters(5), ..config(1) }, recovered)
 }
 
+fn fault() -> IntegrityFault {
+    IntegrityFault {
+        leader: NodeId(2),
+        // An announcement in the fault's own epoch would halt the replica.
+        epoch: Epoch(0),
+        diverging: OffsetAndEpoch::default(),
+        high_watermark: Offset(1),
+        log_end: OffsetAndEpoch::default(),
+    }
+}
+
 /// A replica in a dynamic quorum of the voters 1 to 3.
 fn guarded(id: u8, guards: &[Guard]) -> Replica {
     let version = ControlRecord::KRaftVersion(KRaftVersion(1));
@@ -78,14 +100,17 @@ fn guarded(id: u8, guards: &[Guard]) -> Replica {
     for guard in guards {
         match guard {
             Guard::StorageFailed => replica.storage_failed = true,
-            Guard::IntegrityFault => {
-                replica.integrity_fault = Some(IntegrityFault {
-                    leader: NodeId(2),
-                    epoch: Epoch(1),
-                    diverging: OffsetAndEpoch::default(),
-                    high_watermark: Offset(1),
-                    log_end: OffsetAndEpoch::default(),
-                });
+            Guard::IntegrityFault => replica.integrity_fault = Some(fault()),
+            Guard::UnidentifiedLeader => {
+                let endpoint = Endpoint::new("localhost", 2);
+                replica.dispute.refusal = Some(Refusal::Unidentified { fault: fault(), endpoint });
+            }
+            Guard::RefusedLeader => replica.dispute.refusal = Some(Refusal::Foreign(fault())),
+            Guard::ContradictedSoleVoter => {
+                let log_end = OffsetAndEpoch::default();
+                replica.dispute.stored = Some(Contradiction { id: 1, leader: NodeId(2), log_end });
+                let alone = VoterSet::new([(replica.id(), config(id).voter())]).unwrap();
+                replica.voters.add_voters(Offset::ZERO, alone);
             }
             Guard::Repair(loss) => replica.repair = Some(Repair::new(*loss)),
             Guard::Retired => replica.retirement.is_retired = true,
@@ -105,6 +130,14 @@ fn is_observed(permission: Permission, guards: &[Guard]) -> bool {
     let mut output = Output::default();
     let cx = &mut Context::new(now, &mut output);
     match permission {
+        Follow => {
+            replica.role = Role::Follower(Follower::new(NodeId(2), config(2).endpoints, later));
+            replica.send_requests(cx);
+            // An empty voter's pre-vote to the leader comes before its Fetch.
+            if replica.is_empty_voter() {
+                return replica.leader_endpoint().is_some();
+            }
+        }
         Replicate | Acknowledge | Join => {
             let mut role = Follower::new(NodeId(2), config(2).endpoints, later);
             if permission == Join {
@@ -113,6 +146,17 @@ fn is_observed(permission: Permission, guards: &[Guard]) -> bool {
             }
             replica.role = Role::Follower(role);
             replica.send_requests(cx);
+            if permission == Replicate {
+                // A replica that refuses its leader sends only requests for votes.
+                let tally = Tally::new(replica.id(), &voters(3));
+                replica.voters.add_voters(Offset(1), voters(3));
+                replica.role = Role::Candidate(Candidate {
+                    tally,
+                    election_deadline: later,
+                    has_worse_rival: false,
+                });
+                replica.send_requests(cx);
+            }
         }
         Vote => {
             let (key, epoch) = (config(2).key(), Epoch(1));
@@ -127,10 +171,23 @@ fn is_observed(permission: Permission, guards: &[Guard]) -> bool {
                 BeginQuorumEpochRequest { voter: None, leader, epoch: Epoch(1), endpoints };
             replica.on_begin_quorum_epoch(cx, RequestId(1), &Via(ListenerName::new("C")), request);
         }
+        Read => return replica.may_read(),
+        Learn => {
+            let (key, epoch) = (config(2).key(), Epoch(2));
+            let log_end = OffsetAndEpoch::default();
+            let vote = VoteRequest { voter: None, replica: key, epoch, log_end, pre_vote: true };
+            let via = Via(ListenerName::new("C"));
+            replica.dispatch(
+                cx,
+                Input::Request { id: RequestId(1), via, request: Request::Vote(vote) },
+            );
+            return replica.epoch >= epoch;
+        }
         Campaign => {
             cx.now = later;
+            replica.role = Role::Follower(Follower::new(NodeId(2), config(2).endpoints, now));
             replica.expire(cx, true);
-            return matches!(replica.role, Role::Prospective(_));
+            return !matches!(replica.role, Role::Follower(_));
         }
         Resume => {
             replica.resume(cx, election(vec![], Some(config(1).key())));
@@ -139,6 +196,9 @@ fn is_observed(permission: Permission, guards: &[Guard]) -> bool {
     }
     output.messages.iter().any(|message| match (permission, message) {
         (Replicate, Message::Request { .. }) => true,
+        (Follow, Message::Request { request: Request::Fetch(fetch), .. }) => {
+            fetch.offset != PROBE_OFFSET
+        }
         (Acknowledge, Message::Request { request: Request::Fetch(fetch), .. }) => {
             fetch.replica == config(1).key()
         }
@@ -158,6 +218,10 @@ fn a_replica_does_exactly_what_no_active_guard_forbids() {
         // Two kinds of repair, or of list change, exclude each other: only the last stays active.
         let active: Vec<Guard> = guarded(1, &guards).guards().collect();
         assert_eq!(active.is_empty(), guards.is_empty());
+        // A sole voter has no other voter to identify.
+        if active == [Guard::UnidentifiedLeader, Guard::ContradictedSoleVoter] {
+            continue;
+        }
         for permission in PERMISSIONS {
             let expected = active.iter().all(|guard| !forbidden(*guard).contains(&permission));
             assert_eq!(is_observed(permission, &guards), expected, "{permission:?} in {guards:?}");

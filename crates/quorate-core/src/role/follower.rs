@@ -1,7 +1,7 @@
 //! Follower: fetches from its epoch's leader. `hints.rs` defines hint, handover and early round.
 
 use super::{Download, EarlyRound};
-use crate::history::Comparison;
+use crate::history::{Comparison, SnapshotCheck};
 use crate::ids::{Endpoint, Endpoints, Instant, NodeId, Offset};
 use crate::io::SnapshotWrite;
 
@@ -35,6 +35,9 @@ pub(crate) struct Follower {
     /// The last Fetch returned at once without progress. A second such Fetch causes a backoff.
     pub(crate) was_idle: bool,
     pub(crate) comparison: Option<Comparison>,
+    pub(crate) snapshot_check: SnapshotCheck,
+    /// A leader that may have another history has announced itself; see `contradiction.rs`.
+    pub(crate) is_announced: bool,
     /// The snapshot that is fetched instead of records.
     pub(crate) download: Option<Download>,
     /// The leader has committed records that are not in this log yet.
@@ -66,6 +69,8 @@ impl Follower {
             turn_at: None,
             was_idle: false,
             comparison: None,
+            snapshot_check: SnapshotCheck::NotStarted,
+            is_announced: false,
             download: None,
             is_behind: true,
             read_index: None,

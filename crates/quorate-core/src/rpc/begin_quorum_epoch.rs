@@ -67,6 +67,7 @@ impl Replica {
                 request.epoch,
                 request.leader,
                 &request.endpoints,
+                request.voter,
                 "the leader announced itself",
             )
         });

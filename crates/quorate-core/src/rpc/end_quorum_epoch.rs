@@ -59,6 +59,7 @@ impl Replica {
                 request.epoch,
                 request.leader,
                 &request.endpoints,
+                None,
                 "the leader resigned",
             )
         });

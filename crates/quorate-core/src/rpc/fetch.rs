@@ -7,11 +7,12 @@ mod follower;
 use alloc::format;
 use core::time::Duration;
 
+use crate::guard::Permission;
 use crate::ids::{Epoch, Instant, Offset};
 use crate::io::{Event, RequestId};
 use crate::message::{
-    ErrorCode, FetchOutcome, FetchRequest, FetchResponse, FetcherHighWatermark, LogRange, Response,
-    Via,
+    CurrentLeader, ErrorCode, FetchOutcome, FetchRequest, FetchResponse, FetcherHighWatermark,
+    LogRange, Response, Via,
 };
 use crate::outbox::Context;
 use crate::reasons::LATE_FETCH;
@@ -296,9 +297,15 @@ impl Replica {
     fn reject_fetch(&mut self, cx: &mut Context<'_>, fetch: &Parked, error: ErrorCode) {
         let from = fetch.request.offset;
         let nothing = LogRange { from, to: from, max_bytes: 0, generation: self.log.generation() };
+        let fetcher = fetch.request.replica.id;
+        let mut current = self.current_leader_for(fetcher, &fetch.via);
+        // A broker would follow the leader that this replica refuses. Tools only examine it.
+        if fetcher.is_replica() && !self.may(Permission::Follow) {
+            current = CurrentLeader { leader: None, endpoint: None, ..current };
+        }
         let response = FetchResponse {
             error,
-            current: self.current_leader_for(fetch.request.replica.id, &fetch.via),
+            current,
             high_watermark: None,
             log_start: Some(self.log.start()),
             outcome: FetchOutcome::Records(nothing),
@@ -341,6 +348,8 @@ impl Replica {
         self.history.on_high_watermark(high_watermark);
         if high_watermark > self.committed {
             let before = core::mem::replace(&mut self.committed, high_watermark);
+            // The replica has led or followed its own history again.
+            self.dispute.stored = None;
             cx.output.events.push(Event::HighWatermark(high_watermark));
             self.learn_membership(cx, before);
         }

@@ -43,7 +43,7 @@ impl Replica {
     }
 
     /// The byte range to send. The bootstrap checkpoint (offset 0, epoch 0) is never served.
-    fn chunk(&self, request: &FetchSnapshotRequest) -> Result<SnapshotRange, ErrorCode> {
+    pub(super) fn chunk(&self, request: &FetchSnapshotRequest) -> Result<SnapshotRange, ErrorCode> {
         let id = request.snapshot;
         let size = self.log.snapshot(id).ok_or(ErrorCode::SNAPSHOT_NOT_FOUND)?.size;
         let position = u64::try_from(request.position)

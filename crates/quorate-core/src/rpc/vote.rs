@@ -92,11 +92,13 @@ impl Replica {
             }
             Err(Refusal::Invalid(what)) => return self.reject_invalid(cx, id, from, what),
         }
-        if request.epoch > self.epoch {
-            self.become_unattached(cx, request.epoch, None, "a Vote request has a higher epoch");
-        }
+        // Differs from Kafka, which takes the epoch first. A node that was wiped and formatted as a
+        // new cluster would then lead it in an epoch that the brokers follow.
         if !self.is_addressed(request.voter) {
             return self.respond_to_vote(cx, id, (from, via), ErrorCode::INVALID_VOTER_KEY, false);
+        }
+        if request.epoch > self.epoch {
+            self.become_unattached(cx, request.epoch, None, "a Vote request has a higher epoch");
         }
         self.on_vote_needed();
         let granted = self.may_vote_for(&request) && self.can_grant(&request);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use quorate_core::command::{Command, Reply};
+use quorate_core::contradiction::Contradiction;
 use quorate_core::io::{
     Content, CorrelationId, Destination, ElectionState, Input, Message, Output, ProposalId,
     ReceivedSnapshot, RequestId, StorageTrouble, Timeout, Write, WriteId,
@@ -27,6 +28,7 @@ pub(crate) struct Harness {
     unfinished: VecDeque<WriteId>,
     deadline: Option<(Instant, Timeout)>,
     last_election: Option<ElectionState>,
+    contradiction: Option<Contradiction>,
     /// Who sent the requests that have no answer yet.
     askers: BTreeMap<RequestId, String>,
     last_request: u64,
@@ -51,6 +53,7 @@ impl Harness {
         self.out.clear();
         match command.as_str() {
             "replica" => self.start(&mut words)?,
+            "restart" => self.restart(&mut words)?,
             "<-" => self.receive(&mut words)?,
             "elect" => self.elect()?,
             "propose" => self.propose(&mut words)?,
@@ -63,6 +66,10 @@ impl Harness {
             "requester" => {
                 let end = self.replica()?.requester().map(|it| it.log_end);
                 self.line(end.map_or("does not count".into(), |end| format!("counts, end={end}")));
+            }
+            "may-read" => {
+                let may_read = self.replica()?.may_read();
+                self.line(if may_read { "may read" } else { "may not read" }.into());
             }
             "read-for" => {
                 let sender = Requester {
@@ -123,6 +130,10 @@ impl Harness {
                 for alarm in self.replica()?.alarms(self.now) {
                     self.line(format!("alarm  {}: {}", alarm.kind.code(), alarm.message));
                 }
+            }
+            "leader-endpoint" => {
+                let endpoint = self.replica()?.leader_endpoint();
+                self.line(endpoint.map_or("no endpoint".into(), ToString::to_string));
             }
             "leader" => {
                 let (epoch, leader) = self.replica()?.epoch_and_leader();
@@ -238,6 +249,7 @@ impl Harness {
         *self = Harness { now, is_disk_instant, is_by_hand, ..Harness::default() };
         self.node = description.config.node.0;
         self.last_election = description.recovered.election.clone();
+        self.contradiction = description.stored.contradiction;
         let mut output = Output::default();
         let Description { config, recovered, loss, stored, .. } = description;
         match Replica::start_guarded(config, recovered, loss, stored, now, &mut output) {
@@ -248,6 +260,15 @@ impl Harness {
             }
         }
         self.take(output)?;
+        self.settle()
+    }
+
+    /// Restarts the running replica on a reopened directory, described as for `replica`.
+    fn restart(&mut self, words: &mut Words) -> Result<(), String> {
+        let Description { recovered, loss, .. } = description(words)?;
+        self.last_election = recovered.election.clone();
+        self.unfinished.clear();
+        self.handle(Command::Restart(Box::new(recovered), loss))?;
         self.settle()
     }
 
@@ -295,6 +316,13 @@ impl Harness {
     }
 
     fn take(&mut self, output: Output) -> Result<(), String> {
+        let contradiction = self.replica()?.contradiction();
+        if std::mem::replace(&mut self.contradiction, contradiction) != contradiction {
+            let content = contradiction.map_or("removed".into(), |stored| {
+                format!("id={} leader={} end={}", stored.name(), stored.leader, stored.log_end)
+            });
+            self.line(format!("file   two-histories {content}"));
+        }
         let mut elections = 0;
         for (id, write) in output.writes {
             if let Write::ElectionState(state) = &write {
@@ -376,6 +404,11 @@ impl Harness {
             let age = usize::from(from == "late");
             let (to, id, request) = self.asked_of(&to, age)?;
             let id = if from == "push" { id.in_stream() } else { id };
+            if matches!(request, Request::FetchSnapshot(_)) {
+                let voters = words.text("voters").map(|text| super::replica::voters(&text));
+                let voters = voters.transpose()?;
+                self.replica_mut()?.load_snapshot_voters(|| voters);
+            }
             let response = peers::answer(self, to, &request, words)?;
             return self.step(Input::Response { id, response });
         }

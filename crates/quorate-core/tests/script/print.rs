@@ -171,7 +171,11 @@ pub(crate) fn request(request: &Request) -> String {
             let (offset, last) = (fetch.offset, fetch.last_fetched_epoch);
             let wait = if fetch.max_wait_ms == 0 { " wait=0" } else { "" };
             let joins = if fetch.endpoints.is_empty() { "" } else { " endpoints" };
-            format!("fetch epoch={} offset={offset} last={last} hw={hw}{wait}{joins}", fetch.epoch)
+            let sender = if fetch.replica.id.is_replica() { "" } else { " anonymous" };
+            format!(
+                "fetch epoch={} offset={offset} last={last} hw={hw}{wait}{joins}{sender}",
+                fetch.epoch
+            )
         }
         Request::FetchSnapshot(fetch) => format!(
             "fetch-snapshot epoch={} id={} position={} max={}",

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_core::config::{Config, Recovered};
+use quorate_core::contradiction::Contradiction;
 use quorate_core::history::{Committed, Stored};
 use quorate_core::io::{ElectionState, Snapshot};
 use quorate_core::message::{ControlRecord, KRaftVersion};
@@ -10,7 +11,8 @@ use quorate_core::reassignment::Target;
 use quorate_core::repair::Loss;
 use quorate_core::voters::{Voter, VoterSet};
 use quorate_core::{
-    DirectoryId, Endpoint, Endpoints, Epoch, ListenerName, NodeId, Offset, ReplicaKey,
+    DirectoryId, Endpoint, Endpoints, Epoch, ListenerName, NodeId, Offset, OffsetAndEpoch,
+    ReplicaKey,
 };
 
 use super::language::{Words, optional, parse, range, time};
@@ -241,6 +243,15 @@ pub(crate) fn description(words: &mut Words) -> Result<Description, String> {
     };
     let is_exact = words.flag("clean-stop");
     let committed = words.value("committed")?.map(|at| Committed { offset: Offset(at), is_exact });
-    let stored = Stored { is_retired: words.flag("retired"), committed };
+    let log_end = OffsetAndEpoch::new(
+        recovered.log_end,
+        recovered.epochs.last().map_or(Epoch(0), |last| last.0),
+    );
+    let contradiction = words.value("contradicted")?.map(|leader| Contradiction {
+        id: 0xc0ffee,
+        leader: NodeId(leader),
+        log_end,
+    });
+    let stored = Stored { is_retired: words.flag("retired"), committed, contradiction };
     Ok(Description { config, recovered, loss, stored, is_disk_instant, is_by_hand })
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::contradiction::Contradiction;
 use quorate_core::io::{CorrelationId, Destination, Input, Output, Snapshot, WriteId};
 use quorate_core::message::{LogRange, Request, Response};
 use quorate_core::transfer::{TransferError, Transferred};
@@ -60,6 +61,9 @@ pub struct Actions<R: Replies> {
     /// Whether to store the replica's retirement. Reset it when that is under way.
     #[doc(hidden)]
     pub retires: bool,
+    /// The contradiction to store or remove. It must be durable before any of `writes` begins.
+    #[doc(hidden)]
+    pub contradiction: Option<Option<Contradiction>>,
     /// The committed offset to store. Take it when that is under way.
     #[doc(hidden)]
     pub committed: Option<Committed>,
@@ -103,6 +107,7 @@ impl<R: Replies> Default for Actions<R> {
             writes: Vec::new(),
             finishes_repair: false,
             retires: false,
+            contradiction: None,
             committed: None,
             scrub: None,
             snapshot_jobs: Vec::new(),

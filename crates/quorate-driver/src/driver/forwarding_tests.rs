@@ -4,7 +4,9 @@ use std::mem::take;
 use std::time::Duration;
 
 use quorate_core::io::CorrelationId;
-use quorate_core::message::{CurrentLeader, ErrorCode, FetchOutcome, FetchResponse, Response};
+use quorate_core::message::{
+    CurrentLeader, ErrorCode, FetchOutcome, FetchResponse, Received, Response,
+};
 use quorate_core::{Endpoint, Epoch, Instant, NodeId, Offset, OffsetAndEpoch};
 use quorate_rpc::extension::ExtensionResponse;
 
@@ -105,4 +107,64 @@ fn a_transfer_moves_from_a_silent_leader_to_its_successor() {
     let next = times.find_map(|now| calls(&mut driver, now).pop());
     assert_eq!(next.map(|(host, _)| host).as_deref(), Some("node3"));
     assert_eq!(driver.actions().transfer_results, []);
+}
+
+/// Responds to the latest Fetch as node 2, the leader of epoch 2.
+fn respond_to_fetch(driver: &mut Driver<NoClients>, outcome: FetchOutcome<Received>) {
+    let (_, fetch, _) = driver.actions().requests.pop().expect("a Fetch");
+    let response = Response::Fetch(FetchResponse {
+        error: ErrorCode::NONE,
+        current: CurrentLeader { epoch: Epoch(2), leader: Some(NodeId(2)), endpoint: None },
+        high_watermark: Some(Offset(2)),
+        log_start: None,
+        outcome,
+    });
+    driver.on_response(Instant::default(), NodeId(2), fetch, Ok(response));
+}
+
+fn follower_with_two_committed_records() -> Driver<NoClients> {
+    let mut driver = follower_of_node_2();
+    respond_to_fetch(&mut driver, FetchOutcome::Records(Received::default()));
+    assert_eq!(calls(&mut driver, Instant::default()), []);
+    driver
+}
+
+#[test]
+fn an_index_of_another_epoch_or_below_the_committed_offset_confirms_nothing() {
+    let mut driver = follower_with_two_committed_records();
+    driver.on_linearizable_read(Instant::default(), ReplyId::new(1), ReadKind::Index);
+    let responses = [(1, 5, 0), (3, 5, 0), (2, 1, 0), (2, 2, 1)];
+    for (attempt, (epoch, index, confirmed)) in (0..).zip(responses) {
+        let now = Instant::from_start(Duration::from_millis(100 * attempt));
+        let request = calls(&mut driver, now)[0].1;
+        let response = ExtensionResponse::ReadIndex(Ok((Epoch(epoch), Offset(index))));
+        driver.on_extension_response(now, request, Ok(response));
+        assert_eq!(driver.actions().read_results.len(), confirmed, "{index} in epoch {epoch}");
+    }
+}
+
+#[test]
+fn no_read_is_requested_before_the_comparison() {
+    let (mut driver, now) = (follower_with_two_committed_records(), Instant::default());
+    let (_, fetch, _) = driver.actions().requests.pop().unwrap();
+    redirect(&mut driver, fetch, NodeId(2), 3);
+    driver.on_linearizable_read(now, ReplyId::new(1), ReadKind::Index);
+    assert_eq!(calls(&mut driver, now), []);
+}
+
+#[test]
+fn a_contradiction_discards_the_index_of_every_unfinished_read() {
+    let (mut driver, now) = (follower_with_two_committed_records(), Instant::default());
+    let index = || Ok(ExtensionResponse::ReadIndex(Ok((Epoch(2), Offset(2)))));
+    driver.on_linearizable_read(now, ReplyId::new(1), ReadKind::Barrier);
+    let first = calls(&mut driver, now)[0].1;
+    driver.on_extension_response(now, first, index());
+    driver.on_linearizable_read(now, ReplyId::new(2), ReadKind::Index);
+    let second = calls(&mut driver, now)[0].1;
+
+    respond_to_fetch(&mut driver, FetchOutcome::Diverging(OffsetAndEpoch::default()));
+    driver.on_extension_response(now, second, index());
+    driver.on_applied(Offset(2));
+    assert_eq!(calls(&mut driver, now + Duration::from_secs(1)), []);
+    assert_eq!(driver.actions().read_results, []);
 }

@@ -1,10 +1,12 @@
-//! The driver's part in `docs/protocol/committed-offset.md`: it has the committed offset stored,
-//! and reads the batch that the replica compares with its leader's.
+//! The driver's part in `docs/protocol/committed-offset.md`: it has the committed offset and a
+//! contradiction stored, and supplies the batch and the voters that the replica compares.
 
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::contradiction::Contradiction;
 use quorate_core::history::Committed;
+use quorate_core::message::{ControlRecord, FetchSnapshotResponse, SnapshotSlice};
 use quorate_core::{Instant, Offset};
 use quorate_storage::fs::FileSystem;
 use quorate_storage::{LogReader, TailRead};
@@ -18,11 +20,14 @@ pub(super) struct HistoryState {
     read_batch: Box<dyn Fn(Offset) -> Option<Bytes> + Send>,
     stored: Offset,
     next_store: Instant,
+    /// The contradiction that the directory has, or is about to get.
+    contradiction: Option<Contradiction>,
 }
 
 impl HistoryState {
     pub(super) fn new<F: FileSystem>(reader: LogReader<F>) -> HistoryState {
         HistoryState {
+            contradiction: reader.contradiction_at_open(),
             read_batch: Box::new(move |offset| reader.batch_at(offset)),
             // After a kill, the offset in the file may not be durable yet.
             stored: Offset::ZERO,
@@ -37,6 +42,26 @@ impl<R: Replies> Driver<R> {
             TailRead::Hot(mut batches) => batches.pop(),
             _ => (self.history.read_batch)(at),
         });
+    }
+
+    pub(super) fn load_snapshot_voters(&mut self, response: &FetchSnapshotResponse<SnapshotSlice>) {
+        self.replica.load_snapshot_voters(|| {
+            let chunk = response.slice.as_ref()?.bytes.clone();
+            let header = quorate_wire::batch::batches(chunk).next()?.ok()?;
+            let control = quorate_rpc::records::check_batch(header).ok()?.control;
+            control.into_iter().find_map(|(_, record)| match record {
+                ControlRecord::Voters(voters) => Some(voters),
+                _ => None,
+            })
+        });
+    }
+
+    pub(super) fn store_contradiction(&mut self) {
+        let contradiction = self.replica.contradiction();
+        if contradiction != self.history.contradiction {
+            self.history.contradiction = contradiction;
+            self.actions.contradiction = Some(contradiction);
+        }
     }
 
     pub(super) fn store_deadline(&self) -> Option<Instant> {

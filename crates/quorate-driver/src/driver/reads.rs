@@ -68,6 +68,8 @@ struct Read {
 struct Confirmation {
     by: Proof,
     epoch: Epoch,
+    /// The offset that this node knew to be committed. No index of its own history is below it.
+    committed: Offset,
     sent: Instant,
     /// The number of earlier confirmations that were in flight at that time.
     ahead: usize,
@@ -146,6 +148,12 @@ impl Reads {
         self.queued.extend(reads);
     }
 
+    /// Discards every index, because it may come from a leader of another history.
+    fn start_again(&mut self) {
+        self.queue_again();
+        self.queued.extend(take(&mut self.applying).into_values().flatten());
+    }
+
     /// Removes the reads whose deadline is no later than `now`.
     fn take_expired(&mut self, now: Instant) -> Vec<Read> {
         let lists = std::iter::once(&mut self.queued)
@@ -206,6 +214,9 @@ impl<R: Replies> Driver<R> {
         if self.reads.count == 0 {
             return;
         }
+        if !self.replica.may_read() {
+            self.reads.start_again();
+        }
         self.settle_rounds(now);
         self.abandon_requests(now);
         self.reads.starts_at = None;
@@ -232,7 +243,7 @@ impl<R: Replies> Driver<R> {
         if !leads {
             self.reject_remote_reads();
         }
-        if self.reads.queued.is_empty() || !self.reads.may_start(now) {
+        if self.reads.queued.is_empty() || !self.replica.may_read() || !self.reads.may_start(now) {
             return;
         }
         let ahead = self.reads.confirming.len();
@@ -240,7 +251,15 @@ impl<R: Replies> Driver<R> {
         let by = if leads { self.start_round(now, ahead > 0) } else { self.start_request(now) };
         let Some(by) = by else { return };
         let reads = take(&mut self.reads.queued);
-        self.reads.confirming.push_back(Confirmation { by, epoch, sent: now, ahead, reads });
+        let committed = self.replica.known_committed().offset;
+        self.reads.confirming.push_back(Confirmation {
+            by,
+            epoch,
+            committed,
+            sent: now,
+            ahead,
+            reads,
+        });
         self.reads.times_out_at = (!leads).then(|| now + self.calls.request_timeout);
         // A sole voter needs no response.
         self.settle_rounds(now);
@@ -297,8 +316,14 @@ impl<R: Replies> Driver<R> {
     ) {
         let place = self.reads.confirming.iter().position(|it| it.by == Proof::Request(id));
         let Some(place) = place else { return };
+        let request = &self.reads.confirming[place];
+        // Another cluster can respond at the leader's address. Only the leader of the request's
+        // epoch has been compared with this log.
+        let is_own_leader = |epoch: Epoch, index: Offset| {
+            epoch == request.epoch && index >= request.committed && self.replica.may_read()
+        };
         let error = match *response {
-            Ok(ExtensionResponse::ReadIndex(Ok((epoch, index)))) => {
+            Ok(ExtensionResponse::ReadIndex(Ok((epoch, index)))) if is_own_leader(epoch, index) => {
                 if self.replica.on_read_index(epoch, index) {
                     self.step(now, Input::Tick);
                 }

@@ -52,6 +52,9 @@ pub struct RaftStatistics {
     pub ignores_static_voters: bool,
     /// Whether this replica has learned that its log is from before a recovery.
     pub is_retired: bool,
+    /// See [`Replica::knows_other_history`].
+    #[doc(hidden)]
+    pub knows_other_history: bool,
     /// A description of another recovery of the cluster, if a peer of this sole voter leads one.
     #[doc(hidden)]
     pub rival: Option<String>,
@@ -200,6 +203,7 @@ impl<R: Replies> Driver<R> {
             responding_leader: responding.cloned(),
             ignores_static_voters: self.replica.ignores_static_voters(),
             is_retired: self.replica.is_retired(now),
+            knows_other_history: self.replica.knows_other_history(),
             rival: self.alarms.rival.clone(),
             is_newcomer: self.replica.is_newcomer(),
             is_joining,

@@ -102,6 +102,11 @@ impl Node {
                 answer.current.epoch
             }
             Response::TopLevel(ErrorCode::BROKER_NOT_AVAILABLE) if self.has_failed => Epoch(0),
+            Response::TopLevel(ErrorCode::BROKER_NOT_AVAILABLE)
+                if self.has_guard(Guard::IntegrityFault) =>
+            {
+                Epoch(0)
+            }
             Response::TopLevel(ErrorCode::INVALID_REQUEST) if open.is_contested => Epoch(0),
             Response::TopLevel(error) => {
                 return Err(format!("rejects a request from a correct peer: {error:?}"));
@@ -231,19 +236,23 @@ impl Node {
         Ok(())
     }
 
+    pub(super) fn has_guard(&self, guard: Guard) -> bool {
+        self.replica.guards().any(|active| active == guard)
+    }
+
     /// Checks the output of a command that began under a guard. The harm of these campaigns lies
     /// outside the model. A wrong vote or acknowledgement is found through Raft's invariants.
     pub(super) fn check_guard(&self, guard: Guard, output: &Output) -> Result<(), String> {
         let is_campaign = |event: &Event| matches!(event, Event::Role { role: "prospective", .. });
         match guard {
-            _ if !self.replica.guards().any(|active| active == guard) => Ok(()),
+            _ if !self.has_guard(guard) => Ok(()),
             Guard::StorageFailed if !output.writes.is_empty() => {
                 Err("writes after its storage has failed".into())
             }
             Guard::Retired if self.replica.leading_epoch().is_some() => {
                 Err("leads although it is retired".into())
             }
-            Guard::ChangedVoterList | Guard::UnverifiedHistory => Ok(()),
+            Guard::ChangedVoterList | Guard::UnverifiedHistory | Guard::RefusedLeader => Ok(()),
             _ if output.events.iter().any(is_campaign) => {
                 Err(format!("campaigns under the guard {guard:?}"))
             }

@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use quorate_core::command::{Command, Reply};
+use quorate_core::guard::Guard;
 use quorate_core::io::{CorrelationId, Input, Snapshot, StorageTrouble, Timeout};
-use quorate_core::message::{ErrorCode, Unreachable};
+use quorate_core::message::{
+    CurrentLeader, ErrorCode, FetchOutcome, FetchResponse, Response, Unreachable, VoteResponse,
+};
 use quorate_core::repair::Loss;
 use quorate_core::{Offset, OffsetAndEpoch};
 
@@ -28,6 +31,14 @@ impl Node {
             | Injection::FailStorage => true,
             Injection::Reopen => self.replica.can_restart() && !self.log.is_empty(),
             Injection::Reject => !self.asked.is_empty(),
+            Injection::Contradict => {
+                self.role == "follower"
+                    && self.committed > Offset::ZERO
+                    && self.fetch_in_flight().is_some()
+            }
+            Injection::DenyIdentity => {
+                self.has_guard(Guard::UnidentifiedLeader) && self.request_to_leader().is_some()
+            }
             Injection::BeginRead | Injection::BeginOverlappingRead | Injection::TransferTo(_) => {
                 self.role == "leader"
             }
@@ -72,6 +83,26 @@ impl Node {
                 let response = Err(Unreachable::TopLevel(ErrorCode::INVALID_VOTER_KEY));
                 vec![Command::Step(Input::Response { id, response })]
             }
+            Injection::Contradict => {
+                let id = self.fetch_in_flight().expect("a Fetch is in flight");
+                let response = Response::Fetch(FetchResponse {
+                    error: ErrorCode::NONE,
+                    current: self.current_leader(),
+                    high_watermark: None,
+                    log_start: None,
+                    outcome: FetchOutcome::Diverging(OffsetAndEpoch::default()),
+                });
+                vec![Command::Step(Input::Response { id, response: Ok(response) })]
+            }
+            Injection::DenyIdentity => {
+                let id = self.request_to_leader().expect("the probe is in flight");
+                let response = Response::Vote(VoteResponse {
+                    error: ErrorCode::INVALID_VOTER_KEY,
+                    current: self.current_leader(),
+                    granted: false,
+                });
+                vec![Command::Step(Input::Response { id, response: Ok(response) })]
+            }
             Injection::BeginRead => vec![Command::BeginRead, tick],
             Injection::BeginOverlappingRead => vec![Command::BeginOverlappingRead, tick],
             Injection::ReadIndex => {
@@ -109,6 +140,14 @@ impl Node {
         }
         node.check(cluster, batches)?;
         Ok(node)
+    }
+
+    fn current_leader(&self) -> CurrentLeader {
+        CurrentLeader { epoch: self.epoch, leader: self.leader, endpoint: None }
+    }
+
+    fn request_to_leader(&self) -> Option<CorrelationId> {
+        self.asked.get(&self.leader?.0).map(|(id, _)| *id)
     }
 
     fn damage(&mut self, loss: Loss) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{io, iter};
 
 use bytes::Bytes;
-use quorate_admin::download::{self, Download, SnapshotCursor};
+use quorate_admin::download::{Download, SnapshotCursor, Source};
 use quorate_admin::{Admin, QuorumDescription};
 use quorate_core::{Endpoint, Epoch, Offset, OffsetAndEpoch};
 use quorate_driver::app::history;
@@ -62,11 +62,18 @@ impl<A: App> Replicated<A> {
     /// It copies the leader's latest snapshot and log, without calling the application or holding
     /// the state in memory. Dropping the future does not cancel the backup.
     ///
+    /// A node that has met a leader of another history may have the only copy of its own, so it
+    /// saves the records that it knows to be committed instead.
+    ///
     /// # Errors
     /// There is no leader for 30 seconds, or the file cannot be written.
     pub async fn backup(&self, file: impl Into<PathBuf>) -> Result<Backup> {
         let (admin, file) = (self.admin(), file.into());
-        unblock(file.clone(), move || Backup::download(&admin, RETRY_TIMEOUT, &file)).await
+        let statistics = self.0.node.handle().statistics().await;
+        // The client's first address is this node's own.
+        let has_own_history = statistics.is_some_and(|node| node.raft.knows_other_history);
+        let source = if has_own_history { Source::FirstNode } else { Source::Leader };
+        unblock(file.clone(), move || Backup::download(&admin, source, RETRY_TIMEOUT, &file)).await
     }
 }
 
@@ -87,8 +94,13 @@ impl Backup {
 
     /// The blocking form of [`Replicated::backup`], for a tool.
     #[doc(hidden)]
-    pub fn download(admin: &Admin, timeout: Duration, file: &Path) -> Result<Backup> {
-        download::from_leader(admin, timeout, |leader, from| Backup::fetch(leader, from, file))
+    pub fn download(
+        admin: &Admin,
+        source: Source,
+        timeout: Duration,
+        file: &Path,
+    ) -> Result<Backup> {
+        source.read(admin, timeout, |leader, from| Backup::fetch(leader, from, file))
     }
 
     fn fetch(leader: &QuorumDescription, from: &mut Download, file: &Path) -> Result<Backup> {

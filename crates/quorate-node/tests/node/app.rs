@@ -17,6 +17,7 @@ mod scheduler;
 mod spares;
 mod stalls;
 mod timers;
+mod two_histories;
 mod versions;
 mod writes;
 

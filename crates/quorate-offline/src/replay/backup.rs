@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_admin::Admin;
-use quorate_admin::download::from_leader;
+use quorate_admin::download::Source;
 use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 use quorate_storage::FileSystem;
 pub use quorate_storage::backup::FORMAT_VERSION;
@@ -55,10 +55,11 @@ pub struct Backup {
 /// the quorum is that of an application.
 pub fn download(
     admin: &Admin,
+    source: Source,
     timeout: Duration,
     progress: OnProgress<'_>,
 ) -> Result<Option<(Header, Replay)>> {
-    let read = from_leader(admin, timeout, |leader, download| -> Result<_> {
+    let read = source.read(admin, timeout, |leader, download| -> Result<_> {
         if download.is_application() {
             return Ok(None);
         }

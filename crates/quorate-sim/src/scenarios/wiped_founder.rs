@@ -1,5 +1,6 @@
 //! The founder of a dynamic quorum loses its disk, is formatted standalone again, and leads a
-//! second history. The other voters must keep their logs, whatever its epoch and log end are.
+//! second history. The other voters must keep their logs and commit again, whatever its epoch and
+//! log end are, and however the nodes start and restart.
 
 use super::*;
 use crate::procedure::Procedure;

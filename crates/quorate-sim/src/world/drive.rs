@@ -266,7 +266,10 @@ impl<W: Workload> World<'_, W> {
         self.begin_commit(node, process);
         self.dispatch_offset(node, process);
         for (to, id, request) in take(&mut process.driver.actions().requests) {
-            self.prevent_blind_fetch(node, process, &to, &request);
+            if self.is_blind_fetch(node, process, &to, &request) {
+                self.counters.hit_extra(Extra::Incomparable);
+                continue;
+            }
             self.ask(node, &to, id, &request, process.driver.uses_stream(to.id, id));
         }
         self.dispatch_responses(node, process);

@@ -8,12 +8,14 @@ use std::collections::BTreeMap;
 use std::mem::swap;
 use std::ops::Range;
 
-use quorate_core::alarms::{Alarm, AlarmKind};
-use quorate_core::io::{Destination, ElectionState};
+use quorate_core::alarms::AlarmKind;
+use quorate_core::guard::Guard;
+use quorate_core::io::{Destination, ElectionState, Event, Input};
 use quorate_core::message::{ControlRecord, KRaftVersion, Request};
 use quorate_core::retired::{RECOVERY_EPOCH_MARGIN, RECOVERY_OFFSET_MARGIN};
-use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch};
+use quorate_core::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch, Replica, reasons};
 use quorate_driver::StateMachine;
+use quorate_driver::driver::Step;
 use quorate_rpc::records::control_out;
 use quorate_storage::mem_fs::MemFs;
 use quorate_storage::meta_properties::MetaProperties;
@@ -90,38 +92,66 @@ impl<W: Workload> World<'_, W> {
         self.facts.is_foreign(peer) || self.has_wiped_founder() && names_founder
     }
 
-    /// Cuts the wiped founder off before a node copies from a leader whose history it cannot tell
-    /// from its own: one of them lacks the batch to compare, and the offsets prove nothing.
-    /// `docs/protocol/committed-offset.md` states that limit.
-    pub(super) fn prevent_blind_fetch(
-        &mut self,
+    /// Whether a Fetch could continue a node's log with the other history's records. That needs a
+    /// node without a committed batch to compare, and a leader whose log reaches back to it.
+    /// `docs/reference/limits.md` states this limit.
+    pub(super) fn is_blind_fetch(
+        &self,
         node: usize,
         process: &Process<W::Machine>,
         to: &Destination,
         request: &Request,
-    ) {
-        let Some(other) = self.other_history.as_ref().filter(|_| self.has_wiped_founder()) else {
-            return;
+    ) -> bool {
+        let (Some(other), Request::Fetch(fetch)) = (&self.other_history, request) else {
+            return false;
         };
         let peer = &other.facts.nodes[machine::index_of(&to.endpoint)];
+        let own = &self.facts.nodes[node].view;
         let end = process.driver.replica().known_committed().offset;
-        let lacks_batch =
-            self.facts.nodes[node].view.start >= end || peer.view.start.plus(1) >= end;
-        let can_copy = match request {
-            Request::Fetch(fetch) => {
-                // A leader that lacks the node's last epoch first has it truncate its log.
-                let theirs = peer.durable.end_of_epoch(fetch.last_fetched_epoch);
-                let theirs = theirs.filter(|(_, at)| *at >= end.max(peer.durable.start));
-                let ours = theirs.and_then(|it| self.facts.nodes[node].view.end_of_epoch(it.0));
-                fetch.offset >= end.max(peer.durable.start)
-                    || ours.is_some_and(|(_, at)| (end..fetch.offset).contains(&at))
+        if !self.has_wiped_founder() || peer.is_foreign || own.start < end {
+            return false;
+        }
+        // A leader that lacks the node's last epoch first has it truncate its log.
+        let earliest = end.max(peer.durable.start);
+        let theirs = peer.durable.end_of_epoch(fetch.last_fetched_epoch);
+        let theirs = theirs.filter(|(_, at)| *at >= earliest);
+        let ours = theirs.and_then(|(epoch, _)| own.end_of_epoch(epoch));
+        let can_truncate = ours.is_some_and(|(_, at)| (end..fetch.offset).contains(&at));
+        fetch.offset >= earliest || can_truncate
+    }
+
+    /// Checks that the wiped founder never leads after it has taken an epoch from another node.
+    pub(super) fn watch_founder(&mut self, node: usize, step: &Step) {
+        if node != 0 || !self.has_wiped_founder() {
+            return;
+        }
+        let offered = match &step.input {
+            Some(Input::Request { request: Request::Vote(vote), .. }) => Some(vote.epoch),
+            Some(Input::Request { request: Request::BeginQuorumEpoch(begin), .. }) => {
+                Some(begin.epoch)
             }
-            Request::FetchSnapshot(fetch) => fetch.snapshot.offset > end,
-            _ => false,
+            Some(Input::Request { request: Request::EndQuorumEpoch(end), .. }) => Some(end.epoch),
+            _ => None,
         };
-        if !peer.is_foreign && lacks_batch && can_copy {
-            self.counters.hit_extra(Extra::Incomparable);
-            self.links.side = 1;
+        let before = self.facts.nodes[0].role_epoch;
+        for event in &step.output.events {
+            let Event::Role { role, epoch, reason } = *event else { continue };
+            if reason == reasons::STARTED {
+                // A crash can undo the write of that epoch.
+                self.founder_took.take_if(|taken| epoch < *taken);
+            } else if offered == Some(epoch)
+                && epoch > before
+                && reason != reasons::RESIGNATION_OVER
+                && role != "candidate"
+                && role != "leader"
+            {
+                self.founder_took.get_or_insert(epoch);
+            } else if let ("leader", Some(taken)) = (role, self.founder_took) {
+                let what = format!(
+                    "the founder leads epoch {epoch}, after it has taken epoch {taken} from the others"
+                );
+                self.fail("separation", what);
+            }
         }
     }
 
@@ -129,16 +159,24 @@ impl<W: Workload> World<'_, W> {
         self.other_history.is_some() && self.plan.procedure() == Some(Procedure::WipeFounder)
     }
 
-    /// Checks the alarms of a node that refuses its leader. Only another history may cause
-    /// `two-histories`, and that of a wiped founder must.
-    pub(super) fn check_fault(&mut self, node: usize, alarms: &[Alarm]) {
+    /// Checks a node that has evidence of another history. Only another history may cause that
+    /// evidence. That of a wiped founder must cause `two-histories`, and must not halt the others.
+    pub(super) fn check_fault(&mut self, node: usize, replica: &Replica, now: Instant) {
+        let alarms = replica.alarms(now);
         let alarm = alarms.iter().find(|alarm| alarm.kind == AlarmKind::TwoHistories);
+        let has_halted = replica.guards().any(|guard| guard == Guard::IntegrityFault);
         match alarm {
             Some(_) if self.other_history.is_some() => self.counters.hit_extra(Extra::TwoHistories),
             Some(alarm) => self.fail("committed", format!("a false alarm: {}", alarm.message)),
-            None if self.has_wiped_founder() => self
+            None if has_halted && self.has_wiped_founder() => self
                 .fail("separation", format!("n{} refuses its leader without the alarm", node + 1)),
             None => {}
+        }
+        if has_halted && node != 0 && self.has_wiped_founder() {
+            self.fail("separation", format!("the founder has halted n{}", node + 1));
+        }
+        if replica.contradiction().is_some() && self.other_history.is_none() {
+            self.fail("committed", format!("n{} stores a contradiction in one history", node + 1));
         }
     }
 

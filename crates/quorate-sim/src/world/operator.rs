@@ -196,6 +196,12 @@ impl<W: Workload> World<'_, W> {
                 self.wipe_founder();
             }
             Step::AdvanceFounder { epoch, end } => return self.advance_founder(epoch, end),
+            Step::AwaitStoppedFounder => {
+                let process = self.machines[0].process.as_ref();
+                let leads = process
+                    .is_some_and(|process| process.driver.replica().leading_epoch().is_some());
+                return !leads && self.has_alarm(0, AlarmKind::TwoHistories);
+            }
             Step::Format(nodes) => {
                 self.end_other_history();
                 nodes.for_each(|node| _ = self.replace_disk(node));
@@ -262,9 +268,14 @@ impl<W: Workload> World<'_, W> {
 
     fn refuses_leader(&self, node: usize) -> bool {
         let Some(process) = &self.machines[node].process else { return false };
-        let (replica, now) = (process.driver.replica(), self.local(node, process));
-        replica.alarms(now).iter().any(|alarm| alarm.kind == AlarmKind::ChangedVoterList)
-            && replica.describe(now).integrity_fault.is_some()
+        let description = process.driver.replica().describe(self.local(node, process));
+        self.has_alarm(node, AlarmKind::ChangedVoterList) && description.integrity_fault.is_some()
+    }
+
+    fn has_alarm(&self, node: usize, kind: AlarmKind) -> bool {
+        let Some(process) = &self.machines[node].process else { return false };
+        let alarms = process.driver.replica().alarms(self.local(node, process));
+        alarms.iter().any(|alarm| alarm.kind == kind)
     }
 
     /// In the quiet phase: what the procedure has not achieved yet.

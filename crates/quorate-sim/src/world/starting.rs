@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use quorate_core::history::Stored;
 use quorate_core::io::{ElectionState, WriteId};
 use quorate_core::message::{ControlRecord, KRaftVersion};
 use quorate_core::repair::Loss;
@@ -274,9 +275,12 @@ impl<W: Workload> World<'_, W> {
         };
         self.stepped = node;
         if self.trace.is_on {
-            let committed = store.reader().committed_at_open();
-            let recording =
-                Recording::of_start(&config, &recovered, loss, store.is_retired(), committed);
+            let stored = Stored {
+                is_retired: store.is_retired(),
+                committed: Some(store.reader().committed_at_open()),
+                contradiction: store.reader().contradiction_at_open(),
+            };
+            let recording = Recording::of_start(&config, &recovered, loss, stored);
             self.trace.recordings.insert(node, recording);
         }
         let mut config = DriverConfig::new(config);

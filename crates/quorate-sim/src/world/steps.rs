@@ -34,6 +34,7 @@ impl<W: Workload> World<'_, W> {
             if let (Some(Input::Request { request, .. }), None) = (&step.input, &reply) {
                 self.check_own_change(node, request);
             }
+            self.watch_founder(node, &step);
             self.check_writes(node, &step);
             for event in &step.output.events {
                 self.check_event(node, event);
@@ -63,8 +64,8 @@ impl<W: Workload> World<'_, W> {
         self.digest.add(u64::try_from(description.log_end.offset.0).unwrap_or(0));
         self.digest.add(u64::try_from(description.epoch.0).unwrap_or(0));
         self.watch_own_epoch(node);
-        if description.integrity_fault.is_some() {
-            self.check_fault(node, &driver.replica().alarms(now));
+        if driver.replica().knows_other_history() {
+            self.check_fault(node, driver.replica(), now);
         }
         driver.replica().guards().for_each(|guard| self.counters.hit_guard(guard));
         let is_retention_due =

@@ -64,6 +64,7 @@ pub(super) fn remove_leftovers<F: FileSystem>(
         partition_metadata::FILE_NAME,
         removed::FILE_NAME,
         retired::FILE_NAME,
+        quorate_core::contradiction::FILE_NAME,
         crate::committed::FILE_NAME,
         last_run::FILE_NAME,
         repair::MARKER_FILE,

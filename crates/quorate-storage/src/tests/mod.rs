@@ -1,6 +1,7 @@
 //! What all tests of the store share: a formatted disk in memory, and batches to put on it.
 
 mod committed;
+mod contradiction;
 mod crash;
 mod damage;
 mod durability;

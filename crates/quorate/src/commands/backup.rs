@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_admin::Admin;
+use quorate_admin::download::Source;
 use quorate_node::app;
 use quorate_offline::clock;
 use quorate_offline::replay::backup::{self, Backup, FORMAT_VERSION};
@@ -49,9 +50,13 @@ pub(crate) struct Args {
     /// Replace the file if it exists.
     #[arg(long)]
     force: bool,
+    /// Save the history of this controller, which has the alarm two-histories, instead of the
+    /// leader's.
+    #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["bootstrap_controller", "bootstrap_server"])]
+    from_node: Option<String>,
     /// Check the checksum and every record of a backup, and describe it. Needs no quorum.
     #[arg(long, value_name = "FILE")]
-    #[arg(conflicts_with_all = ["bootstrap_controller", "bootstrap_server", "output", "force"])]
+    #[arg(conflicts_with_all = ["bootstrap_controller", "bootstrap_server", "output", "force", "from_node"])]
     verify: Option<PathBuf>,
     /// Print one JSON object.
     #[arg(long)]
@@ -60,6 +65,12 @@ pub(crate) struct Args {
     #[arg(long, value_name = "SECONDS", default_value_t = 30)]
     #[arg(value_parser = crate::units::seconds(0..=u16::MAX))]
     timeout: u16,
+}
+
+impl Args {
+    fn source(&self) -> Source {
+        if self.from_node.is_some() { Source::FirstNode } else { Source::Leader }
+    }
 }
 
 /// A verified backup.
@@ -170,7 +181,11 @@ fn report(
 }
 
 fn connect(args: &Args) -> Result<(Admin, Duration), Failure> {
-    let admin = client::admin(args.controllers.bootstrap(), args.timeout.into())?;
+    let mut bootstrap = args.controllers.bootstrap();
+    if args.from_node.is_some() {
+        bootstrap.controllers = args.from_node.as_slice();
+    }
+    let admin = client::admin(bootstrap, args.timeout.into())?;
     Ok((admin, Duration::from_secs(args.timeout.into())))
 }
 
@@ -181,7 +196,7 @@ fn stream(args: &Args, out: &mut dyn Write) -> Result<Verified, Failure> {
             .next("redirect stdout, and run ssh or kubectl exec without -t"));
     }
     let (admin, timeout) = connect(args)?;
-    let (mut file, backup) = match backup::download(&admin, timeout, &printer())? {
+    let (mut file, backup) = match backup::download(&admin, args.source(), timeout, &printer())? {
         // In memory, because a pod can have little or no temporary space.
         Some((header, replay)) => {
             let buffer = move || -> io::Result<File> {
@@ -204,7 +219,7 @@ fn stream(args: &Args, out: &mut dyn Write) -> Result<Verified, Failure> {
                     .next("set TMPDIR to a directory with free space for the backup")
             };
             let file = tempfile::NamedTempFile::new().map_err(unwritable)?;
-            let backup = app::Backup::download(&admin, timeout, file.path())?;
+            let backup = app::Backup::download(&admin, args.source(), timeout, file.path())?;
             (File::open(file.path()).map_err(unwritable)?, Verified::Application(backup))
         }
     };
@@ -237,7 +252,7 @@ fn take(args: &Args, path: &Path) -> Result<Verified, Failure> {
     let (admin, timeout) = connect(args)?;
     // A temporary file has mode 0600, and is deleted on any error.
     let create = || tempfile::Builder::new().prefix(".quorate-backup-").tempfile_in(dir);
-    let (file, backup) = match backup::download(&admin, timeout, &printer())? {
+    let (file, backup) = match backup::download(&admin, args.source(), timeout, &printer())? {
         Some((header, replay)) => {
             note(&format!("writing the metadata up to offset {}", header.end_offset));
             let file = create().map_err(unwritable)?;
@@ -249,7 +264,7 @@ fn take(args: &Args, path: &Path) -> Result<Verified, Failure> {
         }
         None => {
             let file = create().map_err(unwritable)?;
-            let backup = app::Backup::download(&admin, timeout, file.path())?;
+            let backup = app::Backup::download(&admin, args.source(), timeout, file.path())?;
             (file, Verified::Application(backup))
         }
     };

@@ -312,11 +312,11 @@ fn a_second_quorum_is_reported_and_its_nodes_do_not_join_the_first() {
     first.start(&[]);
     first.wait_for(LEADER);
     let both = format!("{},{}", first.endpoint(), three.endpoint());
-    // A restart must not clear the fault.
-    for evidence in ["two leaders with one cluster id", "integrity-fault"] {
+    // A restart must not make it follow.
+    for _ in 0..2 {
         three.start(&[]);
-        three.wait_for("separate quorums wrote two histories");
-        shows(&both, &[evidence, "separate quorums wrote two histories"]);
+        three.wait_for("node 1 leads another history");
+        shows(&both, &["two leaders with one cluster id"]);
         three.kill();
     }
 }

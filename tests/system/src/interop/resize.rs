@@ -1,11 +1,11 @@
 //! `cargo xtask interop resize`: the manual's changes of a static quorum, with Java voters. The
-//! leader is killed after each step. In another case, a wiped Java founder leads a second history.
+//! leader is killed after each step.
 
 use std::fs;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use quorate_testkit::logs::{self, Log};
+use quorate_testkit::logs;
 use quorate_testkit::{
     End, NO_SNAPSHOTS, NodeSpec, ProcessCluster, Release, SMALL_JVM, TIMEOUT, stdout_of, wait_for,
 };
@@ -21,9 +21,7 @@ pub(super) fn cases() -> Vec<Case> {
             resize(stage, release, java)
         })
     });
-    let founders =
-        BROKER_VERSIONS.map(|it| Case::with_kafka("interop::resize::founder", it, wiped_founder));
-    resizes.into_iter().chain(founders).collect()
+    resizes.into()
 }
 
 struct Quorum {
@@ -101,27 +99,4 @@ impl Quorum {
         })?;
         logs::compare_committed(&mut self.cluster).map(drop)
     }
-}
-
-/// The second log has the same epoch and is longer, so only a comparison of batches can tell.
-fn wiped_founder(stage: &Stage, release: &Release) -> Result<String> {
-    let java = NodeSpec::java(release).properties(SMALL_JVM);
-    let builder = stage.builder().controllers([java, NodeSpec::quorate()]).initial_voters(1);
-    let mut cluster = builder.properties("metadata.max.idle.interval.ms=50").start()?;
-    let log_dir = cluster.node(2)?.log_dir();
-    wait_for("the stored offset", TIMEOUT, || {
-        Ok(log_dir.join("quorate-committed").exists().then_some(()))
-    })?;
-    cluster.end(2, End::Terminate)?;
-    cluster.end(1, End::Kill)?;
-    let end = Log::load(&log_dir)?.end();
-    cluster.lose_disk_to_standalone(1)?;
-    cluster.start(1)?;
-    wait_for("a longer log", TIMEOUT, || {
-        Ok(cluster.describe()?.filter(|now| now.high_watermark > end))
-    })?;
-    cluster.start(2)?;
-    cluster.wait_for_log(2, "separate quorums wrote two histories")?;
-    ensure!(Log::load(&log_dir)?.end() == end, "node 2 has changed its log");
-    Ok(format!("node 2 keeps its {end} records"))
 }

@@ -21,7 +21,7 @@ impl Replica {
     /// Sends Fetch to the leader, or FetchSnapshot during a download. Fetches from a bootstrap
     /// server instead while no leader is known or requests to the leader are backing off.
     pub(in crate::rpc) fn send_fetch(&mut self, cx: &mut Context<'_>) {
-        if self.is_shutting_down() {
+        if self.is_shutting_down() || !self.may(Permission::Follow) {
             return;
         }
         if self.outbox.is_fetching() {
@@ -42,6 +42,11 @@ impl Replica {
         if matches!(&self.role, Role::Follower(role) if role.leader == to.id && role.download.is_some())
         {
             return self.send_fetch_snapshot(cx, to);
+        }
+        if let Some(snapshot) = self.snapshot_to_check()
+            && self.leader() == Some(to.id)
+        {
+            return self.request_snapshot_header(cx, to, snapshot);
         }
         let from = self.record_to_compare().unwrap_or_else(|| self.log.end_and_epoch());
         let mut request = self.fetch_request(from);
@@ -145,12 +150,17 @@ impl Replica {
             return Handled::BackOff;
         };
         // Accept records only from the leader of the current epoch.
-        if response.error != ErrorCode::NONE || response.current.leader != Some(role.leader) {
+        if response.error != ErrorCode::NONE
+            || response.current.leader != Some(role.leader)
+            || !self.may(Permission::Follow)
+        {
             return Handled::BackOff;
         }
+        let is_comparing = role.comparison.is_some();
+        self.cancel_snapshot_check();
         if was_comparing {
             return self.compare_committed(cx, &response);
-        } else if role.comparison.is_some() {
+        } else if is_comparing {
             // This response has revealed the leader, whose records must wait for the comparison.
             return Handled::Done;
         }
@@ -172,14 +182,16 @@ impl Replica {
             FetchOutcome::Snapshot(id) => self.begin_download(cx, from, id),
             FetchOutcome::Records(received) => {
                 let handled = self.append_received(cx, from, received);
-                if self.may(Permission::Replicate) {
+                if self.may(Permission::Follow) {
                     self.learn_high_watermark(cx, from, response.high_watermark);
                 }
                 handled
             }
         };
         let fetch_deadline = cx.now + self.config.fetch_timeout;
-        if let (Handled::Done, Role::Follower(role)) = (&handled, &mut self.role) {
+        if self.may(Permission::Follow)
+            && let (Handled::Done, Role::Follower(role)) = (&handled, &mut self.role)
+        {
             role.on_fetched(fetch_deadline);
         }
         handled
@@ -237,25 +249,25 @@ impl Replica {
         }
     }
 
-    pub(crate) fn enter_integrity_fault(
-        &mut self,
-        cx: &mut Context<'_>,
-        diverging: OffsetAndEpoch,
-    ) {
+    /// Describes a divergence from the leader's log, unless that proves nothing.
+    pub(crate) fn fault_at(&self, diverging: OffsetAndEpoch) -> Option<IntegrityFault> {
         if self.is_election_state_lost() {
             // The leader may be a deposed one, which this replica can no longer recognize.
-            return;
+            return None;
         }
         let Role::Follower(role) = &self.role else {
-            return;
+            return None;
         };
-        let fault = IntegrityFault {
+        Some(IntegrityFault {
             leader: role.leader,
             epoch: self.epoch,
             diverging,
-            high_watermark: self.known_committed().offset,
+            high_watermark: self.protected_end(),
             log_end: self.log.end_and_epoch(),
-        };
+        })
+    }
+
+    pub(crate) fn enter_integrity_fault(&mut self, cx: &mut Context<'_>, fault: IntegrityFault) {
         self.integrity_fault = Some(fault.clone());
         // Omit the event if an edit of `controller.quorum.voters` is the cause: it has an alarm.
         if !self.refuses_leader() {

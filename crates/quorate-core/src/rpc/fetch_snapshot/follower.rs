@@ -5,6 +5,7 @@ use alloc::string::String;
 
 use super::super::Handled;
 use crate::guard::Permission;
+use crate::history::SnapshotCheck;
 use crate::ids::{NodeId, Offset, OffsetAndEpoch};
 use crate::io::{Destination, Event, ReceivedSnapshot, Snapshot, SnapshotWrite, Write};
 use crate::message::{
@@ -42,6 +43,9 @@ impl Replica {
             );
             self.report_invalid(cx, Some(from), what);
             return Handled::BackOff;
+        }
+        if !self.admit_snapshot(cx, id) {
+            return Handled::Done;
         }
         if id < log_end && log_end.offset <= id.offset {
             // Our last record is uncommitted: the snapshot covers its offset with a lower epoch.
@@ -118,6 +122,9 @@ impl Replica {
         };
         if response.current.leader != Some(role.leader) {
             return Handled::BackOff;
+        }
+        if matches!(role.snapshot_check, SnapshotCheck::Pending { .. }) {
+            return self.on_snapshot_header(cx, &response);
         }
         // The download ended while the request was in flight, for example by a storage error.
         let Some(download) = &mut role.download else {
@@ -210,6 +217,7 @@ impl Replica {
     /// slow links (KIP-1219 only makes the size configurable). UNKNOWN_SERVER_ERROR abandons an
     /// incomplete download: a Java leader returns it for any failure, including a deleted snapshot.
     pub(crate) fn on_fetch_snapshot_unreachable(&mut self, cx: &mut Context<'_>, why: Unreachable) {
+        self.cancel_snapshot_check();
         let Role::Follower(role) = &mut self.role else {
             return;
         };
@@ -254,7 +262,7 @@ impl Replica {
         };
         let is_complete = download.map(Download::is_complete);
         let is_needed = is_complete == Some(true)
-            && self.may(Permission::Replicate)
+            && self.may(Permission::Follow)
             && id.offset > self.committed
             && id > self.log.end_and_epoch();
         match result {
