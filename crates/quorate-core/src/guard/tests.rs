@@ -214,14 +214,16 @@ fn is_observed(permission: Permission, guards: &[Guard]) -> bool {
 #[test]
 fn a_replica_does_exactly_what_no_active_guard_forbids() {
     let pairs = Guard::ALL.iter().flat_map(|a| Guard::ALL.map(|b| vec![*a, b]));
-    for guards in pairs.chain([vec![]]) {
+    // A sole voter has no other voter to identify, and awaits no bootstrap server.
+    let is_possible = |guards: &Vec<Guard>| {
+        let needs_peer =
+            |guard: &Guard| matches!(guard, Guard::UnidentifiedLeader | Guard::AwaitingBootstrap);
+        !guards.contains(&Guard::ContradictedSoleVoter) || !guards.iter().any(needs_peer)
+    };
+    for guards in pairs.filter(is_possible).chain([vec![]]) {
         // Two kinds of repair, or of list change, exclude each other: only the last stays active.
         let active: Vec<Guard> = guarded(1, &guards).guards().collect();
         assert_eq!(active.is_empty(), guards.is_empty());
-        // A sole voter has no other voter to identify.
-        if active == [Guard::UnidentifiedLeader, Guard::ContradictedSoleVoter] {
-            continue;
-        }
         for permission in PERMISSIONS {
             let expected = active.iter().all(|guard| !forbidden(*guard).contains(&permission));
             assert_eq!(is_observed(permission, &guards), expected, "{permission:?} in {guards:?}");

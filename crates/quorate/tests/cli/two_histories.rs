@@ -319,7 +319,13 @@ fn two_quorums_with_the_same_node_ids_do_not_keep_deposing_each_other() {
     (2..=3).for_each(|id| old.start(id).unwrap());
     new.wait_for_log(1, HALTED).unwrap();
     let halted_in = view(&new, 1).unwrap().epoch;
-    wait_until("the new quorum to go on", || wait_for_commit(&new, &[2, 3]).epoch > halted_in);
+    loop {
+        let leader = wait_for_commit(&new, &[2, 3]);
+        if leader.epoch > halted_in {
+            break;
+        }
+        restart(&mut new, leader.node_id, "");
+    }
     // Its leader has reached node 1, but the old leader cannot learn that epoch from there.
     wait_until("a rejected request", || {
         let logs = [2, 3].map(|id| fs::read_to_string(new.node(id).unwrap().log()).unwrap());
