@@ -101,7 +101,7 @@ impl Replica {
         match self.judge(&fault) {
             Verdict::Halt => self.halt(cx, fault),
             Verdict::GoOn => self.go_on(cx, fault),
-            Verdict::Probe => self.identify(cx, fault),
+            Verdict::Probe => self.identify(fault),
         }
         // No Fetch follows. A backoff would only delay the probe or the pre-vote.
         Handled::Done
@@ -133,14 +133,14 @@ impl Replica {
     }
 
     /// Starts to ask whether the leader has the directory that the voter set records.
-    fn identify(&mut self, cx: &mut Context<'_>, fault: IntegrityFault) {
+    fn identify(&mut self, fault: IntegrityFault) {
         let Role::Follower(role) = &self.role else { unreachable!("only a follower has a fault") };
         let leader = self.leader_destination(role).expect("a follower has its leader's endpoint");
         // An earlier contradiction keeps its leader, or the probe's proof would remove it.
         if self.dispute.stored.is_none() {
             self.store_contradiction(fault.leader);
         }
-        self.refuse(cx, Refusal::Unidentified { fault, endpoint: leader.endpoint });
+        self.refuse(Refusal::Unidentified { fault, endpoint: leader.endpoint });
     }
 
     /// Treats a foreign leader as silent, and campaigns without waiting for the fetch timeout.
@@ -151,18 +151,17 @@ impl Replica {
             self.dispute.refusal = None;
             return;
         }
-        self.refuse(cx, Refusal::Foreign(fault));
+        self.refuse(Refusal::Foreign(fault));
         if let Role::Follower(role) = &mut self.role {
             role.fetch_deadline = role.fetch_deadline.min(cx.now);
         }
     }
 
     /// Stops following the leader of this epoch.
-    pub(crate) fn refuse(&mut self, cx: &mut Context<'_>, refusal: Refusal) {
+    pub(crate) fn refuse(&mut self, refusal: Refusal) {
         self.dispute.refusal = Some(refusal);
         if let Role::Follower(role) = &mut self.role {
             role.on_silent();
-            cx.output.snapshot_writes.extend(role.abandon_download());
         }
     }
 

@@ -103,7 +103,8 @@ impl Replica {
 
     /// The end of the records that a leader of this replica's history must have. No such leader
     /// truncates the log of a sole voter, whose vote it needed.
-    pub(crate) fn protected_end(&self) -> Offset {
+    #[doc(hidden)]
+    pub fn protected_end(&self) -> Offset {
         if self.dispute.stored.is_some() && self.is_only_voter() {
             return self.log.end();
         }
@@ -194,7 +195,7 @@ impl Replica {
             Evidence::SameBatch => self.dispute.stored = None,
             Evidence::NoLocalBatch => {}
             Evidence::OnlySnapshot(id) => {
-                if !self.admit_snapshot(cx, id) {
+                if !self.admit_snapshot(id) {
                     return Handled::Done;
                 }
             }

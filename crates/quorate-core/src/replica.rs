@@ -264,9 +264,10 @@ impl Replica {
             }
             None => (BOOTSTRAP_OFFSET, recovered.bootstrap),
         };
-        let mut control = recovered.control.iter();
-        let last_change =
-            control.rfind(|(_, it)| matches!(it, ControlRecord::LeaderChange { .. })).cloned();
+        let control = recovered.control.iter();
+        let leader_changes =
+            control.filter(|(_, record)| matches!(record, ControlRecord::LeaderChange { .. }));
+        let leader_changes: Vec<_> = leader_changes.cloned().collect();
         let base = base.into_iter().map(|record| (at, record));
         let in_log = recovered.control.into_iter().filter(|(offset, _)| *offset > at);
         for (offset, record) in base.chain(in_log) {
@@ -355,7 +356,8 @@ impl Replica {
         };
         replica.retirement.is_retired = stored.is_retired;
         replica.dispute.stored = stored.contradiction;
-        replica.list_change = replica.find_list_change(recovered.election.as_ref(), last_change);
+        replica.list_change =
+            replica.find_list_change(recovered.election.as_ref(), &leader_changes);
         let mut cx = Context::new(now, output);
         replica.resume(&mut cx, recovered.election);
         replica.persist_election(&mut cx);

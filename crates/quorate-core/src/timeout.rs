@@ -265,6 +265,8 @@ impl Replica {
                 let under_way = role.change.as_ref().map(|change| change.deadline);
                 let change = match &role.target_request {
                     Some(it) => Some(under_way.map_or(it.deadline, |at| at.min(it.deadline))),
+                    // Only an observer's Fetch request can let a sole voter continue.
+                    None if self.is_only_voter() => under_way,
                     None => under_way.or_else(|| self.reassignment_deadline()),
                 };
                 let at = match &role.transfer {

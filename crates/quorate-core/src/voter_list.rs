@@ -59,11 +59,11 @@ impl Replica {
     pub(crate) fn find_list_change(
         &self,
         stored: Option<&ElectionState>,
-        last_change: Option<(Offset, ControlRecord)>,
+        leader_changes: &[(Offset, ControlRecord)],
     ) -> Option<Box<ListChange>> {
         let (me, end) = (self.config.node, self.log.end_and_epoch());
         let stored = stored.map_or(Vec::new(), |state| state.voters.clone());
-        let (mut previous, led_from) = match last_change {
+        let (mut previous, led_from) = match leader_changes.last().cloned() {
             // This replica may have won under the new list but committed nothing, so the record
             // does not confirm that list.
             Some((at, ControlRecord::LeaderChange { leader, voters, .. }))
@@ -98,6 +98,12 @@ impl Replica {
             known if known.is_exact && !can_fork => known.offset,
             _ => led_from.filter(|_| has_witness).unwrap_or(end.offset),
         };
+        // A restart must not protect more than the first start with the new list did. A leader
+        // under that list has whatever was committed in its epochs.
+        let kept = match self.start_of_configured_list(leader_changes) {
+            Some(edited_at) if !can_fork => kept.min(edited_at),
+            _ => kept,
+        };
         Some(Box::new(ListChange {
             previous,
             can_fork,
@@ -110,6 +116,14 @@ impl Replica {
             failed_rounds: 0,
             refusal: None,
         }))
+    }
+
+    /// The offset from which every epoch in the log was led under the configured list.
+    fn start_of_configured_list(&self, changes: &[(Offset, ControlRecord)]) -> Option<Offset> {
+        let under_list = changes.iter().rev().take_while(|(_, record)| {
+            matches!(record, ControlRecord::LeaderChange { voters, .. } if self.is_configured_list(voters))
+        });
+        under_list.last().map(|(offset, _)| *offset)
     }
 
     fn is_configured_list(&self, voters: &[NodeId]) -> bool {

@@ -112,7 +112,7 @@ impl<F: FileSystem> Directory<F> {
         };
         if !is_reconfigurable {
             // The core compares its voters with the configured ones.
-            control.extend(store.last_leader_change().cloned());
+            control.extend_from_slice(store.leader_changes());
             control.sort_by_key(|(offset, _)| *offset);
         }
         let recovered = Recovered {

@@ -586,7 +586,7 @@ impl<R: Replies> Driver<R> {
             let in_tail = self.log.tail().is_boundary(target);
             let is_boundary = target >= self.replica.log_end()
                 || target.0 <= 0
-                || target < self.replica.known_committed().offset
+                || target < self.replica.protected_end()
                 || in_tail
                     .or_else(|| self.check_boundary_on_disk(now, target))
                     .ok_or(Unreachable::Malformed)?;

@@ -67,7 +67,7 @@ pub(crate) struct Recovered<F: FileSystem> {
     pub(crate) log_start: Offset,
     pub(crate) epochs: Vec<(Epoch, Offset)>,
     pub(crate) control: Vec<(Offset, ControlRecord)>,
-    pub(crate) last_leader_change: Option<(Offset, ControlRecord)>,
+    pub(crate) leader_changes: Vec<(Offset, ControlRecord)>,
     pub(crate) snapshots: Vec<Snapshot>,
     pub(crate) snapshot_control: Vec<ControlRecord>,
     pub(crate) bootstrap: Option<Checkpoint>,
@@ -157,7 +157,7 @@ pub(crate) fn recover<F: FileSystem>(
 
     // 6. Write `quorate-synced`, and only then `quorum-state`: a checksum in that file declares
     // the synced position to be current.
-    let (control, last_leader_change) = plan.log.control_since(latest);
+    let (control, leader_changes) = (plan.log.control_since(latest), plan.log.leader_changes());
     let ScannedLog { start, segments, epochs, .. } = plan.log;
     let log = Log::new(fs.clone(), dir.to_owned(), limits, segments, epochs.clone(), checkpointed)
         .after_snapshot(latest);
@@ -176,7 +176,7 @@ pub(crate) fn recover<F: FileSystem>(
         log_start: start,
         epochs,
         control,
-        last_leader_change,
+        leader_changes,
         snapshots: plan.snapshots.kept,
         snapshot_control: plan.snapshots.control,
         bootstrap,

@@ -75,7 +75,7 @@ pub struct Store<F: FileSystem> {
     fs: F,
     dir: PathBuf,
     committer: Committer<F>,
-    last_leader_change: Option<(Offset, ControlRecord)>,
+    leader_changes: Vec<(Offset, ControlRecord)>,
     /// The election state, if any, was not written by Quorate.
     is_new: bool,
     is_retired: bool,
@@ -122,7 +122,7 @@ impl<F: FileSystem> Store<F> {
             }
             None => {}
         }
-        let last_leader_change = recovered.last_leader_change;
+        let leader_changes = recovered.leader_changes;
         let is_new = !evidence.has_own_election();
         let snapshot_end = recovered.snapshots.last().map_or(Offset::ZERO, |it| it.id.offset);
         let reader = LogReader::new(recovered.committer.log());
@@ -147,7 +147,7 @@ impl<F: FileSystem> Store<F> {
                 committer: recovered.committer,
                 fs,
                 dir,
-                last_leader_change,
+                leader_changes,
                 is_new,
                 is_retired,
                 committed,
@@ -199,7 +199,13 @@ impl<F: FileSystem> Store<F> {
     /// The last LeaderChange record that recovery found in the log, and its offset.
     #[doc(hidden)]
     pub fn last_leader_change(&self) -> Option<&(Offset, ControlRecord)> {
-        self.last_leader_change.as_ref()
+        self.leader_changes.last()
+    }
+
+    /// That record, after the first one of the unbroken run of records with the same voters.
+    #[doc(hidden)]
+    pub fn leader_changes(&self) -> &[(Offset, ControlRecord)] {
+        &self.leader_changes
     }
 
     /// Ends the repair without restoring the log, and closes the store. The replica then votes with

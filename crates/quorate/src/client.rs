@@ -232,7 +232,7 @@ pub(crate) fn endpoint(entry: &str) -> Result<Endpoint, Failure> {
     parse_endpoint("--bootstrap-controller", entry)
 }
 
-fn parse_endpoint(origin: &str, entry: &str) -> Result<Endpoint, Failure> {
+pub(crate) fn parse_endpoint(origin: &str, entry: &str) -> Result<Endpoint, Failure> {
     match split_host_port(entry.trim()) {
         Some((host, port)) if !host.is_empty() && port > 0 => Ok(Endpoint::new(host, port)),
         _ => Err(Failure::new(format!("{origin} has {entry}, which is not HOST:PORT"))

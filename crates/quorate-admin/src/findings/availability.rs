@@ -35,7 +35,8 @@ pub(super) fn add(links: &Links<'_>, findings: &mut Vec<Finding>) {
     let (all, has_leader) = (links.voters.len(), links.has_leader());
     let left = all - down.len() - lost.len();
     if !has_leader && all > 0 && left <= all / 2 {
-        findings.push(majority_down(links, left, &[down, lost].concat()));
+        let is_disputed = findings.iter().any(|finding| finding.kind == TwoHistories);
+        findings.push(majority_down(links, left, &[down, lost].concat(), is_disputed));
         return;
     }
     for (id, reason) in down {
@@ -62,7 +63,12 @@ fn evidence(links: &Links<'_>, voter: &DescribedVoter) -> Option<String> {
     Some(reason.to_owned())
 }
 
-fn majority_down(links: &Links<'_>, left: usize, voters: &[(i32, String)]) -> Finding {
+fn majority_down(
+    links: &Links<'_>,
+    left: usize,
+    voters: &[(i32, String)],
+    is_disputed: bool,
+) -> Finding {
     let missing: Vec<_> = voters.iter().map(|(id, why)| format!("voter {id}: {why}")).collect();
     let (all, missing) = (links.voters.len(), missing.join("; "));
     let cause = format!(
@@ -70,6 +76,11 @@ fn majority_down(links: &Links<'_>, left: usize, voters: &[(i32, String)]) -> Fi
          ({missing})",
         all / 2 + 1
     );
+    if is_disputed {
+        let step = "The missing voters may have the other history, so follow the steps of \
+                    two-histories before you start one";
+        return Finding::new(FindingKind::MajorityDown, -1, &cause, step);
+    }
     let ids = join_ids(voters.iter().map(|(id, _)| *id));
     let step = format!(
         "Start the missing voters ({ids}) on their original directories, or restore the network \

@@ -70,7 +70,7 @@ pub(super) fn are_rivals(
 
 pub(super) fn two_histories(survey: &Survey) -> Option<Finding> {
     let (node, evidence) = two_leaders_of_an_epoch(survey).or_else(|| rivals(survey))?;
-    let cause = format!("two leaders with one cluster id: {evidence}. {}", sides(survey));
+    let cause = format!("two histories with one cluster id: {evidence}. {}", sides(survey));
     let step = "Find out which side has your topics; it may be the one without a leader. \
                 `quorate metadata --directory DIR` shows them. Start no broker meanwhile. Stop \
                 the other side, and keep its directories: they may hold records that exist nowhere \

@@ -21,10 +21,10 @@ impl Contradiction {
         format!("{:08x}", self.id)
     }
 
-    fn release_step(&self) -> String {
+    fn release_step(&self, node: NodeId) -> String {
         format!(
-            "delete its file __cluster_metadata-0/{FILE_NAME} and restart it, or restart it with \
-             {RELEASE_VARIABLE}={} in its environment",
+            "delete the file __cluster_metadata-0/{FILE_NAME} of node {node} and restart it, or \
+             restart it with {RELEASE_VARIABLE}={} in its environment",
             self.name()
         )
     }
@@ -53,7 +53,16 @@ impl Replica {
                  too late to compare it, so it keeps its log and does not follow. It may have the \
                  only copy of its history, so back it up first. To let the leader's snapshot \
                  replace its log, {}",
-                stored.release_step()
+                stored.release_step(me)
+            ),
+            (None, Some(_), None) if self.leading_epoch().is_none() => format!(
+                "node {me} has met another history, and has not had a leader of its own history \
+                 since, so it keeps its log. Keep the nodes of the other history stopped, and \
+                 start the other voters of this one. If they are too few to elect a leader, {}",
+                term(
+                    "see two-histories in docs/operating/troubleshooting.md",
+                    "recover the cluster from this node"
+                )
             ),
             _ => return None,
         };
@@ -77,11 +86,12 @@ impl Replica {
         let me = self.config.node;
         format!(
             "node {me} is its own only voter, but other voters have elected a leader, so it keeps \
-             its log and does not lead. If it was formatted as a new cluster by mistake, stop it, \
-             move its directory aside, and start it on a new one from {}. To keep its history \
-             instead, stop the other voters for good, and then {}{}",
+             its log and does not lead. If node {me} was formatted as a new cluster by mistake, \
+             start any other voters that are stopped. Then stop node {me}, move its directory \
+             aside, and start it on a new one from {}. To keep the history of node {me} instead, \
+             stop the other voters for good, and then {}{}",
             self.joining_format(),
-            stored.release_step(),
+            stored.release_step(me),
             broker_step()
         )
     }

@@ -32,7 +32,7 @@ impl Replica {
     /// Whether this replica may truncate its log or download for a leader that has only the
     /// snapshot `id`. If not, this starts the check of its voters, or refuses the leader.
     #[cold]
-    pub(crate) fn admit_snapshot(&mut self, cx: &mut Context<'_>, id: OffsetAndEpoch) -> bool {
+    pub(crate) fn admit_snapshot(&mut self, id: OffsetAndEpoch) -> bool {
         // The voters from `format` can differ within one history.
         let is_recorded = self.voters_offset().is_some_and(|at| at >= Offset::ZERO);
         let has_voters = self.history.stored.is_some() && is_recorded && self.is_voter();
@@ -44,7 +44,7 @@ impl Replica {
         // The voters do not tell the two sides of a fork apart (rule 3).
         if self.dispute.stored.is_some() && self.log.end() > Offset::ZERO {
             let leader = role.leader;
-            self.refuse(cx, Refusal::Incomparable(leader));
+            self.refuse(Refusal::Incomparable(leader));
             return false;
         }
         true
@@ -115,7 +115,7 @@ impl Replica {
         if let Role::Follower(role) = &mut self.role {
             role.snapshot_check = SnapshotCheck::Passed;
         }
-        if self.admit_snapshot(cx, id) {
+        if self.admit_snapshot(id) {
             self.accept_leader(cx.now);
         }
         Handled::Done

@@ -55,7 +55,7 @@ impl Format {
     }
 
     /// Creates a cluster with these voters, each an id and a `host:port`. Pass the same list on
-    /// each of them.
+    /// each of them. A list of one has the effect of [`standalone`](Format::standalone).
     ///
     /// **Never repeat this on a wiped or replaced disk.** The node would vote without the records
     /// that it has acknowledged, which can lose them. Use [`joining`](Format::joining).
@@ -66,8 +66,9 @@ impl Format {
         self,
         voters: impl IntoIterator<Item = (i32, impl AsRef<str>)>,
     ) -> Result<(), FormatError> {
-        let voters = voters.into_iter().map(|(id, address)| {
-            Ok((NodeId(id), voter(initial_directory_id(NodeId(id)), address.as_ref())?))
+        let addresses = Vec::from_iter(voters);
+        let voters = addresses.iter().map(|(id, address)| {
+            Ok((NodeId(*id), voter(initial_directory_id(NodeId(*id)), address.as_ref())?))
         });
         let voters = VoterSet::new(voters.collect::<Result<Vec<_>, FormatError>>()?)
             .filter(|voters| voters.ids().all(NodeId::is_replica))
@@ -75,6 +76,11 @@ impl Format {
         if voters.find(self.node).is_none() {
             let node = self.node;
             return Err(invalid(format!("node {node} is not among the voters; use `joining`")));
+        }
+        // No other node needs a sole voter's id in advance. A derived one would let a wiped node
+        // pass for the voter that it once was. Only a repair takes that identity on purpose.
+        if voters.len() == 1 && !self.is_under_repair {
+            return self.standalone(&addresses[0].1);
         }
         let id = initial_directory_id(self.node);
         self.write(id, Some(voters))

@@ -112,15 +112,26 @@ impl<F: FileSystem> ScannedLog<F> {
         !self.segments.is_empty() && !self.is_damaged() && self.zeros.is_empty()
     }
 
-    /// The KRaftVersion and Voters records after the snapshot, and the last LeaderChange record.
-    pub(super) fn control_since(
-        &self,
-        snapshot: Option<OffsetAndEpoch>,
-    ) -> (Vec<ControlAt>, Option<ControlAt>) {
+    /// The KRaftVersion and Voters records after the snapshot.
+    pub(super) fn control_since(&self, snapshot: Option<OffsetAndEpoch>) -> Vec<ControlAt> {
         let since = snapshot.map_or(Offset::ZERO, |id| id.offset);
         let is_leader_change = |it: &ControlAt| matches!(it.1, ControlRecord::LeaderChange(_));
         let others = self.control.iter().filter(|it| it.0 >= since && !is_leader_change(it));
-        (others.cloned().collect(), self.control.iter().rfind(|it| is_leader_change(it)).cloned())
+        others.cloned().collect()
+    }
+
+    /// The first and the last LeaderChange record since the voters in those records last changed.
+    pub(super) fn leader_changes(&self) -> Vec<ControlAt> {
+        let mut changes = self.control.iter().rev().filter_map(|entry| match &entry.1 {
+            ControlRecord::LeaderChange(change) => {
+                let voters = change.voters.iter().map(|voter| voter.voter_id);
+                Some((entry, voters.collect::<BTreeSet<i32>>()))
+            }
+            _ => None,
+        });
+        let Some((last, last_voters)) = changes.next() else { return Vec::new() };
+        let first = changes.take_while(|(_, voters)| *voters == last_voters).last();
+        first.map(|(first, _)| first).into_iter().chain([last]).cloned().collect()
     }
 
     /// Reads the segments `bases` up to the first damage, and passes each valid batch to

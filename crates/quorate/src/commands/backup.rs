@@ -182,7 +182,8 @@ fn report(
 
 fn connect(args: &Args) -> Result<(Admin, Duration), Failure> {
     let mut bootstrap = args.controllers.bootstrap();
-    if args.from_node.is_some() {
+    if let Some(node) = &args.from_node {
+        client::parse_endpoint("--from-node", node)?;
         bootstrap.controllers = args.from_node.as_slice();
     }
     let admin = client::admin(bootstrap, args.timeout.into())?;

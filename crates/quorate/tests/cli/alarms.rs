@@ -316,7 +316,7 @@ fn a_second_quorum_is_reported_and_its_nodes_do_not_join_the_first() {
     for _ in 0..2 {
         three.start(&[]);
         three.wait_for("node 1 leads another history");
-        shows(&both, &["two leaders with one cluster id"]);
+        shows(&both, &["two histories with one cluster id"]);
         three.kill();
     }
 }

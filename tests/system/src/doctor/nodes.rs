@@ -111,7 +111,7 @@ pub(super) fn two_static_clusters(stage: &Stage) -> Result<()> {
 /// The command is given only one follower of each quorum.
 fn two_quorums(stage: &Stage, plan: impl Fn(ClusterBuilder) -> ClusterBuilder) -> Result<()> {
     let (mut clusters, mut addresses) = (Vec::new(), Vec::new());
-    let mut texts = vec!["two leaders with one cluster id".into(), "keep its directories".into()];
+    let mut texts = vec!["two histories with one cluster id".into(), "keep its directories".into()];
     for name in ["first", "second"] {
         let builder = ProcessCluster::builder(&stage.binary, &stage.dir.join(name));
         let mut cluster = start(plan(builder).cluster_id("id"))?;

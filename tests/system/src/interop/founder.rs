@@ -17,9 +17,11 @@ const SOLE_VOTER_ALARM: &str = "so it keeps its log and does not lead";
 
 pub(super) fn cases() -> Vec<Case> {
     let broker = Case::with_kafka("interop::founder::broker", BROKER_VERSIONS[0], beside_broker);
-    let java = BROKER_VERSIONS
-        .map(|version| Case::with_kafka("interop::founder::java", version, java_founder));
-    [broker].into_iter().chain(java).collect()
+    let observer =
+        Case::with_kafka("interop::founder::java-observer", BROKER_VERSIONS[0], observer_of_java);
+    let voters = BROKER_VERSIONS
+        .map(|version| Case::with_kafka("interop::founder::java-voter", version, voter_of_java));
+    [broker, observer].into_iter().chain(voters).collect()
 }
 
 /// The voter that starts first after the founder, if all were stopped.
@@ -96,10 +98,19 @@ fn wipe_follower(cluster: &mut KafkaCluster, start: Start) -> Result<String> {
     Ok(format!("node {founder} has led no epoch after {led}, beside epoch {}", before.epoch))
 }
 
-/// The second log has the same epoch and is longer, so only a comparison of batches can tell.
-fn java_founder(stage: &Stage, release: &Release) -> Result<String> {
+fn observer_of_java(stage: &Stage, release: &Release) -> Result<String> {
+    java_founder(stage, release, 1, "separate quorums wrote two histories")
+}
+
+/// Kafka must reject the identity probe, or the voter would halt.
+fn voter_of_java(stage: &Stage, release: &Release) -> Result<String> {
+    java_founder(stage, release, 2, "node 1 leads another history")
+}
+
+/// The second log is longer and its epoch is not lower, so only a comparison of batches can tell.
+fn java_founder(stage: &Stage, release: &Release, voters: usize, alarm: &str) -> Result<String> {
     let java = NodeSpec::java(release).properties(SMALL_JVM);
-    let builder = stage.builder().controllers([java, NodeSpec::quorate()]).initial_voters(1);
+    let builder = stage.builder().controllers([java, NodeSpec::quorate()]).initial_voters(voters);
     let mut cluster = builder.properties("metadata.max.idle.interval.ms=50").start()?;
     let log_dir = cluster.node(2)?.log_dir();
     wait_for("the stored offset", TIMEOUT, || {
@@ -107,14 +118,21 @@ fn java_founder(stage: &Stage, release: &Release) -> Result<String> {
     })?;
     cluster.end(2, End::Terminate)?;
     cluster.end(1, End::Kill)?;
-    let end = Log::load(&log_dir)?.end();
+    let log = Log::load(&log_dir)?;
+    let epoch = log.intact_batches().last().context("node 2 has no log")?.leader_epoch();
+    let end = log.end();
     cluster.lose_disk_to_standalone(1)?;
     cluster.start(1)?;
+    // Node 2 may have started an election that is not in its log.
+    while voters > 1 && cluster.wait_for_leader(0)?.epoch <= epoch + 1 {
+        cluster.end(1, End::Kill)?;
+        cluster.start(1)?;
+    }
     wait_for("a longer log", TIMEOUT, || {
         Ok(cluster.describe()?.filter(|now| now.high_watermark > end))
     })?;
     cluster.start(2)?;
-    cluster.wait_for_log(2, "node 1 leads another history")?;
+    cluster.wait_for_log(2, alarm)?;
     ensure!(Log::load(&log_dir)?.end() == end, "node 2 has changed its log");
     Ok(format!("node 2 keeps its {end} records"))
 }

@@ -219,7 +219,7 @@ impl Replica {
         // Our records from `diverging.offset` on are not in the leader's log, even those below
         // `target`. If any of them is committed, the leader lacks committed data.
         let diverges_at = target.min(diverging.offset);
-        if diverges_at < self.known_committed().offset || target < self.log.start() {
+        if diverges_at < self.protected_end() || target < self.log.start() {
             return self.on_contradiction(cx, diverging);
         }
         if self.refuse_truncation(cx, target, diverging) {

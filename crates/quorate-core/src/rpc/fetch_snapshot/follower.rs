@@ -44,7 +44,7 @@ impl Replica {
             self.report_invalid(cx, Some(from), what);
             return Handled::BackOff;
         }
-        if !self.admit_snapshot(cx, id) {
+        if !self.admit_snapshot(id) {
             return Handled::Done;
         }
         if id < log_end && log_end.offset <= id.offset {

@@ -63,6 +63,7 @@ fn summary(survey: &Survey, findings: &[Finding]) -> String {
         );
     }
     let causes = [
+        (FindingKind::TwoHistories, "two histories have the same cluster id"),
         (FindingKind::AuthenticationFailed, "they cannot authenticate with each other"),
         (FindingKind::ElectionBlocked, "a voter with quorate.campaign=never has the longest log"),
         (FindingKind::WrongAddress, "voters are not at their recorded addresses"),
