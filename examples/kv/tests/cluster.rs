@@ -312,7 +312,7 @@ fn a_restart_keeps_the_only_copy_after_the_leaders_retention() {
     let log = fs::read(cluster.log_dir(0).join(&segment)).unwrap();
     assert!(log.windows(4).any(|bytes| bytes == b"lost"));
     (0..150).for_each(|key| nodes[1].1.wait_for(&format!("SET key{key} other"), "+OK"));
-    let large = request(&format!("SET large {}", "x".repeat(1 << 20)));
+    let large = request(&format!("SET large {}", "x".repeat(1 << 15)));
     wait_for("the retention", 5 * TIMEOUT, || {
         nodes[1].1.send(&large);
         Ok((1..3).all(|id| !cluster.log_dir(id).join(&segment).exists()).then_some(()))
