@@ -6,6 +6,8 @@
 
 mod snapshot;
 
+use alloc::boxed::Box;
+
 use bytes::Bytes;
 
 pub(crate) use self::snapshot::SnapshotCheck;
@@ -119,7 +121,8 @@ impl Replica {
             && self.record_to_compare().is_none();
         match &mut self.role {
             Role::Follower(role) if is_needed => {
-                role.comparison = Some(Comparison { record: Offset(end.0 - 1), batch: None });
+                let comparison = Comparison { record: Offset(end.0 - 1), batch: None };
+                role.comparison = Some(Box::new(comparison));
                 self.history.is_verified = false;
             }
             _ => self.end_comparison(),
@@ -143,7 +146,7 @@ impl Replica {
     #[inline]
     pub(crate) fn comparison(&self) -> Option<&Comparison> {
         match &self.role {
-            Role::Follower(role) => role.comparison.as_ref(),
+            Role::Follower(role) => role.comparison.as_deref(),
             _ => None,
         }
     }

@@ -1,6 +1,8 @@
 //! The check of a leader that offers a snapshot in place of the batch to compare. A voter first
 //! reads the snapshot's voters, by rule 4 of `docs/protocol/two-histories.md`.
 
+use alloc::boxed::Box;
+
 use crate::contradiction::Refusal;
 use crate::ids::{Offset, OffsetAndEpoch};
 use crate::io::Destination;
@@ -23,7 +25,7 @@ pub(crate) enum SnapshotCheck {
     /// The driver supplies `voters` just before the response with the snapshot's first bytes.
     Pending {
         id: OffsetAndEpoch,
-        voters: Option<VoterSet>,
+        voters: Option<Box<VoterSet>>,
     },
     Passed,
 }
@@ -91,7 +93,7 @@ impl Replica {
         if let Role::Follower(role) = &mut self.role
             && let SnapshotCheck::Pending { voters, .. } = &mut role.snapshot_check
         {
-            *voters = found;
+            *voters = found.map(Box::new);
         }
     }
 

@@ -1,5 +1,7 @@
 //! Follower: fetches from its epoch's leader. `hints.rs` defines hint, handover and early round.
 
+use alloc::boxed::Box;
+
 use super::{Download, EarlyRound};
 use crate::history::{Comparison, SnapshotCheck};
 use crate::ids::{Endpoint, Endpoints, Instant, NodeId, Offset};
@@ -34,7 +36,7 @@ pub(crate) struct Follower {
     pub(crate) turn_at: Option<Instant>,
     /// The last Fetch returned at once without progress. A second such Fetch causes a backoff.
     pub(crate) was_idle: bool,
-    pub(crate) comparison: Option<Comparison>,
+    pub(crate) comparison: Option<Box<Comparison>>,
     pub(crate) snapshot_check: SnapshotCheck,
     /// A leader that may have another history has announced itself; see `contradiction.rs`.
     pub(crate) is_announced: bool,
