@@ -442,6 +442,8 @@ impl Replica {
         match &mut self.role {
             Role::Leader(leader)
                 if leader.open.is_empty()
+                    // A sole voter has no timer for its next step, so any input can start that.
+                    && leader.reassignment.is_none()
                     && !self.outbox.holds_messages()
                     && self.committed <= durable_end =>
             {
