@@ -1,4 +1,4 @@
-//! What a replica does about a leader of another history: it halts, or it goes on without that
+//! Handles a leader of another history. The replica either halts, or continues without that
 //! leader. `docs/protocol/two-histories.md` has the rules and the argument.
 //!
 //! Differs from Kafka, whose replicas follow every leader of a later epoch.

@@ -62,7 +62,7 @@ pub(crate) struct Comparison {
     pub(crate) batch: Option<Bytes>,
 }
 
-/// What the response to a comparison shows.
+/// The result of a comparison.
 enum Evidence {
     SameBatch,
     /// The logs diverge here, below the committed offset.
@@ -82,7 +82,7 @@ impl History {
         History { stored, ..History::default() }
     }
 
-    /// Makes the next leader need a comparison, whoever it is.
+    /// Requires a comparison with the next leader, even if that is a known voter.
     pub(crate) fn distrust(&mut self) {
         self.is_verified = false;
     }

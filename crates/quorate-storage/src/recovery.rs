@@ -157,7 +157,8 @@ pub(crate) fn recover<F: FileSystem>(
 
     // 6. Write `quorate-synced`, and only then `quorum-state`: a checksum in that file declares
     // the synced position to be current.
-    let (control, leader_changes) = (plan.log.control_since(latest), plan.log.leader_changes());
+    let control = plan.log.control_since(latest);
+    let leader_changes = plan.log.leader_changes();
     let ScannedLog { start, segments, epochs, .. } = plan.log;
     let log = Log::new(fs.clone(), dir.to_owned(), limits, segments, epochs.clone(), checkpointed)
         .after_snapshot(latest);
