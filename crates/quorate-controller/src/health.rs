@@ -1,6 +1,7 @@
 //! Faults of brokers and topics, for `quorate doctor` and the status page. It decides nothing.
 
 mod elections;
+mod findings;
 mod incidents;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -288,7 +288,8 @@ impl Cluster {
         self.wait_for_log(0, "This node has stopped voting and fetching");
         // The log line comes first. A node that is killed in between has never met the leader.
         let marker = self.log_dir(0).join("two-histories");
-        wait_for("the stored contradiction", TIMEOUT, || Ok(marker.exists().then_some(()))).unwrap();
+        wait_for("the stored contradiction", TIMEOUT, || Ok(marker.exists().then_some(())))
+            .unwrap();
         nodes
     }
 }
