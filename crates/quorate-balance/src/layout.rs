@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Error, require};
 use crate::shares::{self, Shares};
 
-const MAX_BROKERS: usize = 10_000;
+/// The most brokers in a [`Layout`].
+pub const MAX_BROKERS: usize = 10_000;
 const MAX_PARTITIONS: usize = 4_000_000;
 const MAX_REPLICAS: usize = 16_000_000;
 /// The sum of a few loads fits in an `i64`.

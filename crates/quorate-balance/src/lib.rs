@@ -61,7 +61,9 @@ mod topics;
 use self::cluster::Cluster;
 pub use self::error::Error;
 pub use self::json::MAX_LAYOUT_BYTES;
-pub use self::layout::{Broker, BrokerState, Layout, Load, Move, Partition, Plan, Spread};
+pub use self::layout::{
+    Broker, BrokerState, Layout, Load, MAX_BROKERS, Move, Partition, Plan, Spread,
+};
 use self::repair::Fit;
 
 /// How many further plans may be joined to one that lacked space.

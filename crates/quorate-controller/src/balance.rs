@@ -30,7 +30,7 @@ pub use self::disks::{Disks, Fill, Name};
 use self::executor::Executor;
 use self::heal::Healer;
 pub use self::heal::Memory;
-pub use self::layout::layout;
+pub use self::layout::{hold, layout};
 pub use self::moves::{Move, Stage};
 pub use self::progress::{can_finish, concurrency};
 use self::readings::Readings;
@@ -154,6 +154,7 @@ impl Balancer {
             plan.notes.extend(self.readings.unchecked());
             plan.notes.extend(self.readings.refusing(now).take(1).map(|id| format!("broker {id} chooses its log directories itself; the controller needs ALTER on the cluster for that")));
         }
+        plan.notes.extend(self.healer.note());
         plan.max_version = 2;
         plan
     }

@@ -4,6 +4,7 @@
 //! steps. A new leader needs none of that state: it reads the log, and brokers repeat their
 //! requests until they see the result. The exception is [`Replaced`].
 
+mod condition;
 mod demotion;
 mod detector;
 mod evidence;
@@ -16,6 +17,7 @@ mod removal;
 mod sessions;
 mod state;
 mod waits;
+mod workload;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -27,6 +29,8 @@ use quorate_metadata::{Broker, Metadata};
 use quorate_wire::metadata::{BrokerRegistrationChangeRecord, MetadataRecord};
 use tracing::error;
 
+pub use self::condition::{Condition, Permission, format_registered};
+pub(crate) use self::condition::{conditions_in_log, select_listed};
 pub(crate) use self::demotion::is_demoted;
 use self::detector::Detector;
 pub use self::evidence::{EarlyFencing, Evidence};
@@ -38,12 +42,16 @@ pub(crate) use self::registration::{register, unregister};
 use self::removal::FenceReason;
 pub(crate) use self::removal::Removals;
 use self::sessions::Sessions;
+pub(crate) use self::workload::Workload;
 use crate::error::{ApiError, code};
+use crate::health::Judge;
 use crate::partitions::{PendingAlteration, PendingElection, Replaced, Sweeps};
 use crate::turn::Turn;
 
 /// The pause after a step whose records could not be appended.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// The shortest time between two rankings of the brokers. Each visits all that run.
+const RANKING_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The soft state of brokers and their partitions.
 pub(crate) struct Brokers {
@@ -52,6 +60,9 @@ pub(crate) struct Brokers {
     impairments: Impairments,
     /// The time at which this controller became active.
     since: Instant,
+    /// The end of the committed metadata at that time.
+    inherited_end: Offset,
+    next_ranking: Instant,
     /// The epoch in which each broker last got permission to shut down, and the time.
     stopped: BTreeMap<i32, (i64, Instant)>,
     offsets: Offsets,
@@ -79,11 +90,14 @@ enum Work {
 impl Brokers {
     /// Starts a session for each unfenced broker and resumes the previous leader's work.
     pub(crate) fn new(turn: &mut Turn<'_, '_>) -> Brokers {
+        turn.requests.workload = Workload::default();
         let mut brokers = Brokers {
             sessions: Sessions::new(turn),
             detector: Detector::new(turn),
             impairments: Impairments::default(),
             since: turn.now(),
+            inherited_end: turn.committed_end(),
+            next_ranking: turn.now(),
             stopped: BTreeMap::new(),
             offsets: Offsets::new(turn.next_offset()),
             removals: Removals::new(turn.latest()),
@@ -120,11 +134,10 @@ impl Brokers {
         self.since
     }
 
-    /// The time at which a fenced broker shut down in an orderly way, if it did. For a shutdown
-    /// under a previous leader, it is the time of the activation.
-    pub(crate) fn stopped_at(&self, broker: &Broker) -> Option<Instant> {
-        let stopped = self.stopped.get(&broker.id()).filter(|(epoch, _)| *epoch == broker.epoch());
-        stopped.map(|(_, at)| *at).or(broker.in_controlled_shutdown().then_some(self.since))
+    /// The time at which this controller let the broker's current incarnation shut down, if it did.
+    pub(crate) fn released_at(&self, broker: &Broker) -> Option<Instant> {
+        let (epoch, at) = *self.stopped.get(&broker.id())?;
+        (epoch == broker.epoch()).then_some(at)
     }
 
     /// Whether a probe's connection to the broker is open.
@@ -153,6 +166,7 @@ impl Brokers {
         }
         self.detector.check(turn, &self.sessions, &mut self.removals);
         self.check_isolated(turn);
+        self.update_ranking(turn);
         let is_due = |&work: &Work| self.due(work).is_some_and(|due| due <= now);
         let Some(index) = self.rotation.iter().position(is_due) else { return };
         let work = self.rotation[index];
@@ -226,6 +240,21 @@ impl Brokers {
 
     pub(crate) fn continue_later(&mut self, alteration: PendingAlteration) {
         self.alterations.push_back(alteration);
+    }
+
+    /// Notes the brokers that elections pass over.
+    fn update_ranking(&mut self, turn: &Turn<'_, '_>) {
+        if turn.now() < self.next_ranking {
+            return;
+        }
+        self.next_ranking = turn.now() + RANKING_INTERVAL;
+        let judge = Judge::of_active(turn, self);
+        // An inactive broker is no candidate anyway, and must not be passed over once it returns.
+        let heard = self.impairments.progress.keys().filter_map(|id| turn.latest().broker(*id));
+        let active = heard.filter(|broker| self.is_active(broker));
+        let passed_over =
+            active.filter(|broker| !judge.condition(broker).permits(Permission::Lead));
+        self.removals.passed_over = passed_over.map(Broker::id).collect();
     }
 
     fn end_session(&mut self, broker: i32) {

@@ -59,9 +59,12 @@ pub(crate) fn is_public(kind: i8, key: &str) -> bool {
 
 /// The effective `min.insync.replicas` of a topic. It can exceed the replication factor.
 pub(crate) fn min_insync_replicas(turn: &Turn<'_, '_>, topic: &str) -> usize {
-    // A Java controller does not validate broker-level values, so the log can hold any text.
-    let value = parse_int(&effective(turn, topic, &MIN_INSYNC_REPLICAS));
-    value.and_then(|value| usize::try_from(value).ok()).unwrap_or(1).max(1)
+    parse_min_insync_replicas(&effective(turn, topic, &MIN_INSYNC_REPLICAS))
+}
+
+/// A Java controller does not validate broker-level values, so the log can hold any text.
+pub(crate) fn parse_min_insync_replicas(text: &str) -> usize {
+    parse_int(text).and_then(|value| usize::try_from(value).ok()).unwrap_or(1).max(1)
 }
 
 /// The effective `unclean.leader.election.enable` of a topic.

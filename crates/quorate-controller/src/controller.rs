@@ -362,6 +362,8 @@ impl StateMachine for Controller {
             self.requests.counters.applied_timestamp_ms = Some(batch.timestamp());
             self.requests.health.elections.on_batch(batch.epoch(), batch.timestamp());
             let result = self.image.apply(end, batch.records());
+            let shutdowns = &mut self.requests.health.incidents.shutdowns;
+            shutdowns.on_batch(self.image.latest(), batch.timestamp());
             self.on_replayed(end, result);
         } else {
             self.applied = Some(OffsetAndEpoch::new(batch.end_offset(), batch.epoch()));
@@ -372,6 +374,7 @@ impl StateMachine for Controller {
         let id = snapshot.id();
         self.requests.census.restart();
         let result = self.image.load(id, snapshot.map(Ok::<_, ApplyError>));
+        self.requests.health.incidents.shutdowns.on_snapshot(self.image.latest());
         self.on_replayed(id, result);
     }
 
@@ -407,6 +410,11 @@ impl StateMachine for Controller {
         self.leadership = leadership.clone();
         self.image.rollback();
         self.requests.abandon();
+        if !self.follows_replicas() {
+            // At the next activation, these would hide all that has happened in between.
+            self.requests.census.counts = None;
+            self.requests.health.incidents.forget();
+        }
         self.registrar.on_leader_changed();
         self.report_statistics();
     }
@@ -437,6 +445,7 @@ impl Service for Controller {
         let now = cx.now();
         self.count(now, &event);
         self.requests.health.elections.now_ms = cx.wall_ms();
+        self.requests.health.incidents.shutdowns.now_ms = cx.wall_ms();
         if self.has_new_features() {
             self.features_offset = self.image.committed_summary().features_offset();
             cx.publish_features(self.features());

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_driver::service::ServiceRequest;
-use quorate_metadata::Broker;
 use quorate_wire::message::{
     DescribeBrokersRequest, DescribeBrokersResponse, DescribedBroker, DescribedFencing,
 };
@@ -13,6 +12,7 @@ use crate::activation::Role;
 use crate::active::Active;
 use crate::census::Waiter;
 use crate::error::ApiError;
+use crate::health::Judge;
 use crate::partitions::Updater;
 use crate::request::Reply;
 use crate::turn::Turn;
@@ -57,21 +57,26 @@ pub(crate) fn encode_error(request: &ServiceRequest, error: &ApiError) -> Option
 }
 
 fn describe(active: &Active, turn: &mut Turn<'_, '_>, only: i32) -> DescribeBrokersResponse {
-    let now = turn.now();
-    let health = (only == -1).then(|| {
-        let (latest, census) = (turn.image.latest(), &turn.requests.census);
-        turn.requests.health.describe(now, turn.config, latest, census, Some(active))
-    });
+    turn.requests.health.collect(turn.cx.now());
     let turn = &*turn;
-    let (config, latest) = (turn.config(), turn.latest());
-    let selected = latest.brokers().filter(|broker| only == -1 || broker.id() == only);
+    let config = turn.config();
+    let latest = turn.latest();
+    let judge = Judge::of_active(turn, &active.brokers);
     let mut response = DescribeBrokersResponse::default();
-    response.health = health;
+    let selected = if only == -1 {
+        response.health = Some(turn.requests.health.describe(&judge, Some(active)));
+        judge.list(MAX_BROKERS)
+    } else {
+        Vec::from_iter(latest.broker(only).map(|broker| (broker, judge.condition(broker))))
+    };
     response.probes_enabled = config.early_fencing.is_enabled && config.early_fencing.probes;
     response.auto_rebalance_enabled = config.auto_leader_rebalance_enable;
     response.false_fencings = count(turn.requests.counters.false_fencings);
     response.broker_count = count(latest.brokers().count());
-    response.brokers = selected.take(MAX_BROKERS).map(|it| broker(active, turn, it)).collect();
+    for (registered, condition) in selected {
+        let view = BrokerOverview::new(&judge, Some(active), registered, condition);
+        response.brokers.push(broker(active, turn, &view));
+    }
     let early = &config.early_fencing;
     for broker in &mut response.brokers {
         let relies_on_suspicion =
@@ -86,8 +91,7 @@ fn describe(active: &Active, turn: &mut Turn<'_, '_>, only: i32) -> DescribeBrok
     response
 }
 
-fn broker(active: &Active, turn: &Turn<'_, '_>, broker: &Broker) -> DescribedBroker {
-    let view = BrokerOverview::new(turn.now(), turn.latest(), Some(active), broker);
+fn broker(active: &Active, turn: &Turn<'_, '_>, view: &BrokerOverview) -> DescribedBroker {
     let mut described = DescribedBroker::default();
     described.broker_id = view.id;
     described.is_fenced = view.is_fenced;
@@ -96,9 +100,12 @@ fn broker(active: &Active, turn: &Turn<'_, '_>, broker: &Broker) -> DescribedBro
     described.is_probed = view.is_probed;
     described.leaderships = count(view.led_partitions);
     described.critical = turn.requests.census.broker(view.id).map(|it| it.critical.clone());
-    described.replicas = turn.requests.census.broker(view.id).map_or(-1, |it| count(it.replicas));
+    described.replicas = view.replicas.map_or(-1, count);
+    described.condition = view.condition.name().to_owned();
     described.is_draining = view.is_draining;
-    described.rack = broker.record().rack.clone().unwrap_or_default();
+    // The overview has only the beginning of a long rack.
+    let rack = turn.latest().broker(view.id).and_then(|broker| broker.rack());
+    described.rack = rack.unwrap_or_default().to_owned();
     // This visits each of the broker's partitions.
     if view.is_demoted && view.led_partitions > 0 {
         let movable = Updater::new(turn, active.brokers.removals()).movable_leaderships(view.id);

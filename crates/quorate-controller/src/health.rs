@@ -1,23 +1,31 @@
-//! Faults of brokers and topics, for `quorate doctor` and the status page. It decides nothing.
+//! A controller's picture of the brokers and topics: each broker's condition, and the faults that
+//! `quorate doctor` and the status page report.
 
 mod elections;
 mod findings;
+mod in_log;
 mod incidents;
+mod judge;
+mod outages;
+mod shutdowns;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::Instant;
+use quorate_core::alarms::AlarmKind;
 use quorate_driver::service::ServiceRequest;
-use quorate_metadata::{Broker, Metadata, PartitionId, PartitionSet};
-use quorate_wire::message::{ApiKey, ClusterHealth, DescribedRejection as Rejection};
+use quorate_metadata::{Metadata, PartitionId};
+use quorate_wire::message::{
+    ApiKey, ClusterHealth, DescribedAlarm, DescribedRejection as Rejection, PartitionCount,
+};
 
+pub use self::in_log::describe_metadata;
 use self::incidents::Incidents;
-use crate::ControllerConfig;
+pub(crate) use self::incidents::patience;
+pub(crate) use self::judge::Judge;
 use crate::active::Active;
-use crate::brokers::Brokers;
-use crate::census::Census;
-use crate::describe_brokers::count;
+use crate::brokers::Condition;
 use crate::error::{ApiError, code};
 use crate::overview::shorten;
 
@@ -29,8 +37,6 @@ const MAX_REJECTIONS: usize = 64;
 const RETRY: Duration = Duration::from_secs(10);
 /// A rejected broker usually exits, so its last rejection is reported for this long.
 const RECENT: Duration = Duration::from_secs(300);
-/// The time after an orderly shutdown for which a broker counts as restarting.
-const RESTART: Duration = Duration::from_secs(600);
 
 pub(crate) type RejectionSource = Box<dyn FnMut() -> Vec<Rejection> + Send>;
 
@@ -110,7 +116,8 @@ impl Health {
         }
     }
 
-    fn collect(&mut self, now: Instant) {
+    /// Takes over the listeners' new rejections.
+    pub(crate) fn collect(&mut self, now: Instant) {
         for rejection in self.source.as_mut().map(|source| source()).unwrap_or_default() {
             let age = Duration::from_millis(rejection.age_ms.unsigned_abs());
             let at = Instant::from_start(now.since(Instant::default()).saturating_sub(age));
@@ -135,44 +142,19 @@ impl Health {
     }
 
     /// Describes the faults. Only the active controller sees heartbeats, rejections and moves.
-    pub(crate) fn describe(
-        &mut self,
-        now: Instant,
-        config: &ControllerConfig,
-        latest: &Metadata,
-        census: &Census,
-        active: Option<&Active>,
-    ) -> ClusterHealth {
-        let mut health = topics(latest);
-        let brokers = active.map(|it| &it.brokers);
+    pub(crate) fn describe(&self, judge: &Judge<'_>, active: Option<&Active>) -> ClusterHealth {
+        let Judge { now, latest, census, .. } = *judge;
+        let mut health = in_log::describe(latest, census.counts.as_ref());
         if let Some(counts) = &census.counts {
-            health.under_min_isr = Some(counts.under_min_isr.clone());
-            health.under_replicated = Some(counts.under_replicated.clone());
-            health.alarms = self.incidents.alarms(now, config, latest, counts, brokers);
+            health.alarms.extend(findings::alarms(judge, counts));
         }
         health.alarms.extend(self.elections.alarm());
-        let fenced = latest.brokers().filter(|broker| broker.is_fenced()).take(MAX_BROKERS);
-        // A stalled broker has a finding of its own.
-        let fenced = fenced.filter(|it| brokers.and_then(|all| all.impairment(it)).is_none());
-        let (starting, absent): (Vec<_>, Vec<_>) =
-            fenced.partition(|broker| brokers.is_some_and(|all| is_starting(now, all, broker)));
-        health.starting = starting.into_iter().map(Broker::id).collect();
-        for broker in absent {
-            let is_restarting = match brokers {
-                Some(brokers) => brokers.stopped_at(broker).is_some_and(|at| now < at + RESTART),
-                None => self.incidents.is_restarting(now, broker.id()),
-            };
-            match census.broker(broker.id()).map(|it| it.replicas) {
-                Some(0) => health.unused.push(broker.id()),
-                None if brokers.is_none() => {}
-                _ if is_restarting => health.stopped.push(broker.id()),
-                _ => health.down.push(broker.id()),
-            }
+        for broker in latest.brokers() {
+            add_broker(&mut health, broker.id(), judge.condition(broker));
         }
         let Some(Active { brokers, balancer, .. }) = active else { return health };
         health.moves = Some(balancer.describe(now, latest, census));
         health.alarms.extend(balancer.alarm());
-        self.collect(now);
         for (id, entry) in &self.rejections {
             let age = now.since(entry.last);
             let matters = match entry.rejection.reason.as_str() {
@@ -197,11 +179,27 @@ impl Health {
     }
 }
 
-/// A broker that was fenced early keeps its session, so only a later heartbeat counts.
-pub(crate) fn is_starting(now: Instant, brokers: &Brokers, broker: &Broker) -> bool {
-    let fencing = brokers.early_fencing(now, broker.id());
-    let mut silence = brokers.last_contact(broker.id()).into_iter().map(|at| now.since(at));
-    silence.any(|silence| silence < RETRY && fencing.is_none_or(|it| silence < it.age))
+/// Adds a broker to the list for its condition, if there is one. Each list has a limit of its own,
+/// so that no condition hides another.
+fn add_broker(health: &mut ClusterHealth, id: i32, condition: Condition) {
+    let list = match condition {
+        Condition::Starting => &mut health.starting,
+        Condition::Stopped => &mut health.stopped,
+        Condition::Down => &mut health.down,
+        Condition::Retired => &mut health.unused,
+        _ => return,
+    };
+    if list.len() < MAX_BROKERS {
+        list.push(id);
+    }
+}
+
+fn alarm(kind: AlarmKind, node: i32, message: String) -> DescribedAlarm {
+    let mut alarm = DescribedAlarm::default();
+    alarm.code = kind.code().to_owned();
+    alarm.node_id = node;
+    alarm.message = message;
+    alarm
 }
 
 /// Returns `TOPIC-INDEX`.
@@ -209,23 +207,10 @@ pub(crate) fn partition_name(latest: &Metadata, id: PartitionId) -> String {
     format!("{}-{}", shorten(latest.topic(id.topic).map_or("", |it| it.name())), id.index)
 }
 
-fn topics(latest: &Metadata) -> ClusterHealth {
-    let (mut health, mut awaited) = (ClusterHealth::default(), BTreeSet::new());
-    health.partitions = count(latest.partition_count());
-    health.offline_count = count(latest.offline_partition_count());
-    for partition in latest.partitions_in(PartitionSet::Leaderless, None).take(MAX_EXAMPLES) {
-        let name = partition_name(latest, partition.id());
-        let candidates = [partition.isr(), partition.elr(), partition.last_known_elr()];
-        let runs = |id: &i32| latest.broker(*id).is_some_and(|broker| !broker.is_fenced());
-        if candidates.iter().all(|ids| ids.is_empty()) && partition.replicas().iter().all(runs) {
-            health.without_candidate.push(name.clone());
-        }
-        health.offline.push(name);
-        awaited.extend(partition.isr().iter().chain(partition.elr()).take(MAX_BROKERS).copied());
+fn format_partitions(PartitionCount { count, examples, .. }: &PartitionCount) -> String {
+    match (count, examples.first()) {
+        (_, None) => "no partition at present".to_owned(),
+        (1, Some(name)) => format!("partition {name}"),
+        (_, Some(name)) => format!("{count} partitions, such as {name}"),
     }
-    health.awaited_brokers = awaited.into_iter().collect();
-    let (suspended, names) = latest.suspended_topics();
-    health.suspended_count = count(suspended);
-    health.suspended = names.take(MAX_EXAMPLES).map(shorten).collect();
-    health
 }

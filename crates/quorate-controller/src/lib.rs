@@ -53,6 +53,8 @@ mod turn;
 pub mod units;
 
 pub use apis::unimplemented_apis;
+#[doc(hidden)]
+pub use brokers::{Condition, Permission, format_registered};
 pub use brokers::{EarlyFencing, Evidence};
 pub use config::{ConfigError, ControllerConfig};
 pub use configs::Loggers;
@@ -62,6 +64,8 @@ pub use controller::{Controller, Statistics};
 pub use credentials::CredentialView;
 #[doc(hidden)]
 pub use features::UnsupportedLevel;
+#[doc(hidden)]
+pub use health::describe_metadata;
 #[doc(hidden)]
 pub use kafka3::has_only_kafka_3;
 pub use overview::{BrokerOverview, OfflinePartition, Overview};

@@ -13,7 +13,8 @@ use quorate_wire::metadata::MetadataRecord;
 
 use crate::activation::Role;
 use crate::active::Active;
-use crate::brokers::is_demoted;
+use crate::brokers::{Condition, is_demoted};
+use crate::health::Judge;
 use crate::request::Requests;
 use crate::{ControllerConfig, EarlyFencing, Evidence, Statistics, features};
 
@@ -33,8 +34,12 @@ const MAX_TEXT_CHARS: usize = 255;
 pub struct Overview {
     /// The role and the counts.
     pub statistics: Statistics,
-    /// The 1,000 registered brokers with the lowest ids.
+    /// Up to 1,000 registered brokers, by ascending id. Fenced brokers without replicas are the
+    /// first to be left out.
     pub brokers: Vec<BrokerOverview>,
+    /// The number of fenced brokers that have no replicas and send no heartbeats.
+    #[doc(hidden)]
+    pub retired_brokers: usize,
     /// The number of brokers that have started a controlled shutdown, fenced or not.
     pub brokers_in_controlled_shutdown: usize,
     /// Up to 100 partitions without a leader.
@@ -96,16 +101,21 @@ pub struct BrokerOverview {
     pub is_probed: bool,
     /// Its latest early fencing, if this controller did that and has been active since.
     pub early_fencing: Option<EarlyFencing>,
+    /// Its condition, as far as this controller knows.
+    #[doc(hidden)]
+    pub condition: Condition,
 }
 
 impl BrokerOverview {
     pub(crate) fn new(
-        now: Instant,
-        latest: &Metadata,
+        judge: &Judge<'_>,
         active: Option<&Active>,
         broker: &Broker,
+        condition: Condition,
     ) -> BrokerOverview {
-        let (id, brokers) = (broker.id(), active.map(|active| &active.brokers));
+        let Judge { now, latest, census, .. } = *judge;
+        let id = broker.id();
+        let brokers = active.map(|active| &active.brokers);
         BrokerOverview {
             id,
             endpoint: broker.record().end_points.first().map(|at| (shorten(&at.host), at.port)),
@@ -116,9 +126,10 @@ impl BrokerOverview {
             heartbeat_age: brokers.and_then(|it| it.last_contact(id)).map(|at| now.since(at)),
             is_demoted: is_demoted(latest, id),
             is_draining: crate::configs::flags::DRAINING.is_set(latest, id),
-            replicas: None,
+            replicas: census.broker(id).map(|counts| counts.replicas),
             is_probed: brokers.is_some_and(|it| it.is_probed(id)),
             early_fencing: brokers.and_then(|it| it.early_fencing(now, id)),
+            condition,
         }
     }
 }
@@ -211,10 +222,12 @@ impl Overview {
             Role::Active(active) => Some(&**active),
             _ => None,
         };
-        let describe = |broker: &Broker| BrokerOverview {
-            replicas: census.broker(broker.id()).map(|it| it.replicas),
-            ..BrokerOverview::new(now, latest, active, broker)
-        };
+        health.collect(now);
+        let brokers = active.map(|active| &active.brokers);
+        let judge = Judge::new(now, config, latest, census, &health.incidents, brokers);
+        let describe = |(broker, condition)| BrokerOverview::new(&judge, active, broker, condition);
+        let retired =
+            latest.brokers().filter(|broker| judge.condition(broker) == Condition::Retired);
         let offline = latest.partitions_in(PartitionSet::Leaderless, None).take(MAX_PARTITIONS);
         let offline = offline.map(|partition| {
             let (id, eligible) = (partition.id(), partition.isr().iter().chain(partition.elr()));
@@ -228,7 +241,8 @@ impl Overview {
         let features = committed.features().take(MAX_FEATURES);
         Overview {
             statistics,
-            brokers: latest.brokers().take(MAX_BROKERS).map(describe).collect(),
+            brokers: judge.list(MAX_BROKERS).into_iter().map(describe).collect(),
+            retired_brokers: retired.count(),
             brokers_in_controlled_shutdown: latest
                 .brokers()
                 .filter(|broker| broker.in_controlled_shutdown())
@@ -248,7 +262,7 @@ impl Overview {
                 .map(|kind| (kind, counters.early_fencings.get(&kind).copied().unwrap_or(0)))
                 .into(),
             false_fencings: counters.false_fencings,
-            health: health.describe(now, config, latest, census, active),
+            health: health.describe(&judge, active),
         }
     }
 }

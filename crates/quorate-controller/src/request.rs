@@ -44,6 +44,9 @@ pub(crate) struct Requests {
     pub(crate) census: crate::census::Census,
     pub(crate) counters: crate::overview::Counters,
     pub(crate) health: crate::health::Health,
+    pub(crate) workload: crate::brokers::Workload,
+    /// Limits the warnings about internal topics that cannot be created, by name.
+    pub(crate) internal_topic_warnings: RateLimit<&'static str>,
     pub(crate) loggers: Option<Box<dyn Loggers>>,
     pub(crate) monitor: Option<crate::monitor::Monitor>,
     pub(crate) worker: Option<crate::balance::Worker>,

@@ -144,6 +144,7 @@ impl<'a> Turn<'a, '_> {
                     return Err(ApiError::too_large(limit, "bytes"));
                 } else if !validate_only {
                     stager.push(record, value.clone())?;
+                    self.requests.workload.on_creation(record);
                 }
                 values.push(value);
                 Ok(())
@@ -211,6 +212,7 @@ impl<'a> Turn<'a, '_> {
         let first = self.cx.next_offset().ok_or_else(|| ApiError::not_controller(None))?;
         for record in records {
             self.requests.counters.on_record(self.image.latest(), record);
+            self.requests.workload.on_record(self.image.latest(), record);
         }
         self.image.stage_with(first, |stager| {
             let mut pairs = records.iter().zip(&values);

@@ -3,7 +3,8 @@
 //! Most alarms are derived from the replica's state when they are read. The others record an
 //! incident, such as a misdirected request, and expire unless it is repeated.
 
-mod kinds;
+#[doc(hidden)]
+pub mod kinds;
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -11,6 +12,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::time::Duration;
 
+#[doc(inline)]
 pub use self::kinds::AlarmKind;
 use crate::ids::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
 use crate::message::VoteRequest;

@@ -19,9 +19,9 @@ use super::executor::Executor;
 use super::readings::{Reading, Readings};
 use super::{Move, Stage, State};
 use crate::audit::audit;
-use crate::brokers::Brokers;
+use crate::brokers::{Brokers, Condition, Permission};
 use crate::configs::{flags, min_insync_replicas};
-use crate::health::is_starting;
+use crate::health::Judge;
 use crate::partitions::is_replica_lost;
 use crate::turn::Turn;
 
@@ -61,6 +61,10 @@ pub(super) struct Healer {
     /// Whether that plan has moved nothing. No other plan is cancelled to repeat it.
     was_futile: bool,
     pub(super) needs_sizes: bool,
+    /// The running brokers whose condition lets them receive nothing, as of the last check.
+    unfit: Vec<(i32, Condition)>,
+    /// The first of them that keeps a due attempt waiting for its heartbeat.
+    awaited: Option<(i32, Condition)>,
     /// The rule that holds healing back, and the reasons why the last attempt has stored no plan.
     hold: Option<String>,
     heal_failure: Option<String>,
@@ -75,6 +79,12 @@ impl Healer {
 
     pub(super) fn problems(&self) -> impl Iterator<Item = String> {
         self.hold.iter().chain(&self.heal_failure).cloned()
+    }
+
+    /// Describes a wait that is no problem, because it ends within seconds.
+    pub(super) fn note(&self) -> Option<String> {
+        let (id, condition) = self.awaited?;
+        Some(format!("healing waits, because broker {id} {}", condition.phrase()))
     }
 
     pub(super) fn on_removal(&mut self, Executor { plan, state, status, .. }: &Executor) {
@@ -124,7 +134,9 @@ impl Healer {
                 };
             }
         }
-        let due = self.due_brokers(turn, brokers, &memory.declined);
+        let judge = Judge::of_active(turn, brokers);
+        self.note_unfit(&judge);
+        let due = self.due_brokers(turn, brokers, &judge, &memory.declined);
         if due.is_empty() {
             (self.heal_failure, self.was_futile) = (None, false);
         }
@@ -174,11 +186,23 @@ impl Healer {
         }
     }
 
+    fn note_unfit(&mut self, judge: &Judge<'_>) {
+        self.awaited = None;
+        self.unfit.clear();
+        for broker in judge.latest.brokers().filter(|broker| broker.is_active()) {
+            let condition = judge.condition(broker);
+            if !condition.permits(Permission::Receive) {
+                self.unfit.push((broker.id(), condition));
+            }
+        }
+    }
+
     /// Returns the brokers to heal now, and notes the rule that holds another back.
     fn due_brokers(
         &mut self,
         turn: &Turn<'_, '_>,
         brokers: &Brokers,
+        judge: &Judge<'_>,
         declined: &BTreeSet<i32>,
     ) -> BTreeSet<i32> {
         let (now, latest, delay) = (turn.now(), turn.latest(), turn.config.heal_after);
@@ -195,6 +219,7 @@ impl Healer {
         for broker in latest.brokers() {
             let id = broker.id();
             let Some(loss) = self.losses.get_mut(&id) else { continue };
+            let is_starting = judge.condition(broker) == Condition::Starting;
             let rules = [
                 (declined.contains(&id), "an operator has paused or cancelled a plan for it"),
                 (
@@ -207,19 +232,19 @@ impl Healer {
                 ),
                 (brokers.removals().demoted.contains(&id), "it is demoted, as for maintenance"),
             ];
-            let mut rule = rules.into_iter().find(|it| it.0).map(|it| it.1);
+            let rule = rules.into_iter().find(|it| it.0).map(|it| it.1);
             if rule.is_some() {
                 loss.held_at = now;
-            } else if loss.is_fenced && loss.starts <= 1 && is_starting(now, brokers, broker) {
+            } else if is_starting && loss.starts <= 1 {
                 // A slow start is no fault, so this is not reported.
                 continue;
             } else if now.since(loss.held_at) >= delay {
                 due.insert(id);
             }
-            if let Some(rule) = rule.take_if(|_| {
-                now.since(loss.since) >= delay
-                    && !(loss.is_fenced && is_starting(now, brokers, broker))
-            }) {
+            if let Some(rule) = rule
+                && now.since(loss.since) >= delay
+                && !is_starting
+            {
                 let command = if loss.is_fenced {
                     format!("broker drain {id}")
                 } else {
@@ -243,6 +268,13 @@ impl Healer {
         memory: &Memory,
     ) {
         self.needs_sizes = self.next_attempt <= turn.now();
+        // A plan without that broker would be a worse one, and its next heartbeat will tell.
+        let is_undecided =
+            |(_, condition): &(i32, Condition)| !condition.permits(Permission::Decide);
+        self.awaited = self.unfit.iter().copied().find(is_undecided);
+        if self.awaited.is_some() {
+            return;
+        }
         let (mut silent, mut lacks_sizes) = (Vec::new(), false);
         for id in turn.latest().brokers().filter(|it| it.is_active()).map(|it| it.id()) {
             match readings.of(turn, id) {
@@ -262,6 +294,7 @@ impl Healer {
             default_min_isr: min_insync_replicas(turn, ""),
             refusing: readings.refusing(turn.now()).collect(),
             silent,
+            unfit: self.unfit.clone(),
             lacks_sizes,
         };
         let trusts_plan = executor.is_some_and(|it| it.is_repairing(turn));

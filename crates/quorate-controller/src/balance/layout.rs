@@ -1,11 +1,12 @@
 //! The planner's view of the metadata.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_balance::{Broker, BrokerState, Layout, Partition};
+use quorate_balance::{Broker, BrokerState, Layout, MAX_BROKERS, Partition};
 use quorate_metadata::{Metadata, NO_LEADER};
 
+use crate::brokers::{Permission, conditions_in_log};
 use crate::configs::flags::DRAINING;
 use crate::partitions::is_replica_lost;
 use crate::placement::is_cordoned;
@@ -58,6 +59,34 @@ pub fn layout(metadata: &Metadata, emptied: &[i32]) -> Layout {
             });
         }
     }
+    if brokers.len() > MAX_BROKERS {
+        remove_retired(&mut brokers, metadata, emptied);
+    }
     layout.brokers = brokers.into_values().collect();
     layout
+}
+
+/// Keeps these brokers from gaining replicas. Those that are being emptied still lose theirs.
+pub fn hold(layout: &mut Layout, brokers: &[i32]) {
+    for broker in &mut layout.brokers {
+        if broker.state == BrokerState::Active && brokers.contains(&broker.id) {
+            broker.state = BrokerState::Held;
+        }
+    }
+}
+
+/// Leaves out the brokers that hold nothing and can receive nothing, except for one in each rack.
+/// The planner refuses to crowd a rack while a held broker of another one may return.
+fn remove_retired(brokers: &mut BTreeMap<i32, Broker>, metadata: &Metadata, emptied: &[i32]) {
+    let mut kept_racks = BTreeSet::new();
+    for (broker, condition) in conditions_in_log(metadata) {
+        let id = broker.id();
+        if condition.permits(Permission::List) || emptied.contains(&id) {
+            continue;
+        }
+        let is_held = brokers[&id].state == BrokerState::Held;
+        if !is_held || !kept_racks.insert(broker.rack()) {
+            brokers.remove(&id);
+        }
+    }
 }

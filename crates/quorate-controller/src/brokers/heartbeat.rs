@@ -45,11 +45,14 @@ impl Brokers {
     ) -> Result<BrokerHeartbeatResponse, ApiError> {
         let (id, epoch) = (request.broker_id, request.broker_epoch);
         let applied = request.current_metadata_offset;
+        self.check_epoch(turn.latest(), id, epoch)?;
+        turn.requests.workload.watch(id);
         let broker = self.check_epoch(turn.latest(), id, epoch)?;
         self.sessions.renew(id, turn.now(), applied);
         let is_alive = self.detector.on_heartbeat(turn.now(), broker, arrival);
         self.removals.end_suspicion(id);
         self.check_progress(turn, request);
+        self.update_ranking(turn);
         let is_caught_up = applied >= broker.registration_offset().0
             && !self.offsets.is_ahead_of(Mark::Registered(id), applied);
         let report = Report {
@@ -96,7 +99,7 @@ impl Brokers {
             (false, true) => State::ShuttingDown {
                 is_handed_over: !is_being_removed && self.others_have_taken_over(latest, id),
             },
-            (true, false) if self.stopped_at(broker).is_none() => {
+            (true, false) if self.released_at(broker).is_none() => {
                 State::Fenced { is_being_removed }
             }
             (true, _) => State::Stopped,

@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::Instant;
-use quorate_metadata::{Broker, Partition, PartitionId};
+use quorate_metadata::{Broker, Metadata, Partition, PartitionId};
 use quorate_wire::message::BrokerHeartbeatRequest;
 use tracing::warn;
 
 use super::Brokers;
 use super::evidence::Grounds;
 use super::offsets::Mark;
-use super::progress::Progress;
+use super::progress::{PROMPT, Progress};
 use super::removal::FenceReason;
 use crate::partitions::Updater;
 use crate::turn::Turn;
@@ -38,13 +38,22 @@ pub(super) struct Impairments {
     demotion: Duration,
 }
 
-/// What the active controller knows about a running broker, for the diagnosis.
+/// What the heartbeats of a running broker show, and what the failover has done about it.
 #[derive(Default)]
 pub(crate) struct Impairment {
+    /// Whether it has applied the log that this controller inherited.
+    pub(crate) is_known: bool,
+    /// The time after which its next heartbeat is overdue.
+    pub(crate) heartbeat_due: Instant,
     /// The time by which it is behind the metadata log.
     pub(crate) lag: Duration,
     /// The time for which it has been seconds behind.
     pub(crate) slow_for: Duration,
+    /// Whether its offset has stood still for long, and it has not caught up since.
+    pub(crate) has_stopped: bool,
+    /// An upper bound of the changes that it has yet to apply, and the time that they may take.
+    pub(crate) pending_changes: u64,
+    pub(crate) allowance: Duration,
     pub(crate) failed_directories: usize,
     /// Whether it stays fenced until it applies the log.
     pub(crate) is_held: bool,
@@ -52,6 +61,18 @@ pub(crate) struct Impairment {
     pub(crate) veto: Option<PartitionId>,
     /// The end of its demotion as an isolated leader.
     pub(crate) demoted_until: Option<Instant>,
+}
+
+impl Impairment {
+    /// Whether it is late with a record or with a heartbeat.
+    pub(crate) fn is_late(&self, now: Instant) -> bool {
+        self.slow_for >= PROMPT || self.heartbeat_due < now
+    }
+
+    /// Whether its own work can explain how long it has been behind.
+    pub(crate) fn is_within_allowance(&self) -> bool {
+        self.pending_changes > 0 && self.slow_for < self.allowance
+    }
 }
 
 impl Brokers {
@@ -71,8 +92,8 @@ impl Brokers {
             all.remove(&id);
         }
         if !request.want_fence {
-            let new = || Progress::new(turn, request.broker_epoch);
-            all.entry(id).or_insert_with(new).on_heartbeat(turn, request);
+            let progress = all.entry(id).or_insert_with(|| Progress::new(turn, request));
+            progress.on_heartbeat(turn, request, self.inherited_end);
         }
         let session_end = now + turn.config.broker_session_timeout;
         if self.is_held(id) {
@@ -196,17 +217,25 @@ impl Brokers {
         }
     }
 
+    /// Returns `None` unless the broker is unfenced, or is held after a stall.
     pub(crate) fn impairment(&self, broker: &Broker) -> Option<Impairment> {
-        let (id, state) = (broker.id(), &self.impairments);
-        let progress = state.progress.get(&id).filter(|it| it.epoch == broker.epoch())?;
+        let id = broker.id();
+        let state = &self.impairments;
+        let progress = state.progress.get(&id).filter(|known| known.epoch == broker.epoch())?;
         let is_held = broker.is_fenced() && self.is_held(id);
-        (is_held || !broker.is_fenced()).then(|| Impairment {
-            lag: progress.lag(),
-            slow_for: progress.slow_for(),
-            failed_directories: progress.failed_directories,
+        if broker.is_fenced() && !is_held {
+            return None;
+        }
+        Some(Impairment {
             is_held,
             veto: state.vetoes.get(&id).map(|(partition, _)| *partition),
             demoted_until: (state.isolated == Some(id)).then_some(state.demoted_until),
+            ..progress.describe()
         })
+    }
+
+    /// Returns every [`Brokers::impairment`], without a visit of the retired brokers.
+    pub(crate) fn impairments(&self, latest: &Metadata) -> impl Iterator<Item = Impairment> {
+        self.impairments.progress.keys().filter_map(|id| self.impairment(latest.broker(*id)?))
     }
 }

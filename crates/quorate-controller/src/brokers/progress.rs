@@ -3,38 +3,61 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::Instant;
+use quorate_core::{Instant, Offset};
 use quorate_metadata::PartitionId;
 use quorate_wire::message::BrokerHeartbeatRequest;
 
+use super::Impairment;
 use crate::ControllerConfig;
+use crate::health::patience;
 use crate::turn::Turn;
 
-/// The time that a healthy broker may need to create or delete one partition.
-const TIME_PER_PARTITION: Duration = Duration::from_millis(50);
+/// The time that a healthy broker may need for one change of its workload: a few syncs on a slow
+/// disk. Too much only delays the failover from a hung broker. Too little fences a working one.
+const TIME_PER_CHANGE: Duration = Duration::from_millis(200);
 /// A healthy broker applies a record within this time, or at least by its next heartbeat.
-const PROMPT: Duration = Duration::from_millis(1500);
+pub(super) const PROMPT: Duration = Duration::from_millis(1500);
 
 /// The committed log at the time of a heartbeat.
 #[derive(Clone, Copy)]
 struct Target {
     at: Instant,
     last_offset: i64,
-    partitions: usize,
+}
+
+/// The log at the time of a heartbeat, with its uncommitted records, and the broker's work in it.
+#[derive(Clone, Copy)]
+struct Milestone {
+    last_offset: i64,
+    work: u64,
 }
 
 /// The evidence about one incarnation, since it was ready to serve.
 pub(super) struct Progress {
     pub(super) epoch: i64,
     pub(super) applied: i64,
-    pub(super) failed_directories: usize,
+    failed_directories: usize,
     heard_at: Instant,
+    /// The time after which its next heartbeat is overdue.
+    heartbeat_due: Instant,
+    /// Whether it has applied the log that this controller inherited.
+    is_known: bool,
     /// A state of the log that it has yet to apply.
     target: Option<Target>,
     /// The last time at which it had applied a state of the log promptly.
     prompt_at: Instant,
-    /// The number of partitions in the last state that it is known to have applied.
-    partitions: usize,
+    /// Whether its offset has stood still for long, and it has not been prompt since.
+    has_stopped: bool,
+    /// The next state of the log whose work it is to finish.
+    milestone: Option<Milestone>,
+    /// Its workload at the last milestone that it has reached, or else at its first heartbeat.
+    finished_work: u64,
+    /// Whether it has reached a milestone. Until then, it can have work that was never counted.
+    is_work_known: bool,
+    /// An upper bound of the changes that it had yet to apply at its last heartbeat.
+    pending_changes: u64,
+    /// The time for which its offset may stand still because of them.
+    allowance: Duration,
     /// Since when its offset has been behind and unchanged, in regular heartbeats.
     unchanged_since: Option<Instant>,
     /// Since when its heartbeats have been regular, and its metadata current.
@@ -49,58 +72,110 @@ fn tolerance(config: &ControllerConfig) -> Duration {
 }
 
 impl Progress {
-    pub(super) fn new(turn: &Turn<'_, '_>, epoch: i64) -> Progress {
+    pub(super) fn new(turn: &Turn<'_, '_>, request: &BrokerHeartbeatRequest) -> Progress {
         Progress {
-            epoch,
+            epoch: request.broker_epoch,
             applied: -1,
             failed_directories: 0,
             heard_at: turn.now(),
+            heartbeat_due: turn.now(),
+            is_known: false,
             target: None,
             prompt_at: turn.now(),
-            partitions: turn.image.committed_summary().partition_count(),
+            has_stopped: false,
+            milestone: None,
+            finished_work: turn.requests.workload.total(request.broker_id),
+            is_work_known: false,
+            pending_changes: 0,
+            allowance: Duration::ZERO,
             unchanged_since: None,
             steady_since: turn.now(),
             drops: BTreeMap::new(),
         }
     }
 
-    pub(super) fn on_heartbeat(&mut self, turn: &Turn<'_, '_>, request: &BrokerHeartbeatRequest) {
-        let (now, applied) = (turn.now(), request.current_metadata_offset);
-        let current = Target {
-            at: now,
-            last_offset: turn.committed_end().0 - 1,
-            partitions: turn.image.committed_summary().partition_count(),
-        };
+    /// `inherited_end` is the end of the committed metadata when this controller became active.
+    pub(super) fn on_heartbeat(
+        &mut self,
+        turn: &Turn<'_, '_>,
+        request: &BrokerHeartbeatRequest,
+        inherited_end: Offset,
+    ) {
+        let now = turn.now();
+        let applied = request.current_metadata_offset;
+        let current = Target { at: now, last_offset: turn.committed_end().0 - 1 };
+        let is_caught_up = applied >= current.last_offset;
         let is_regular = now.since(self.heard_at) <= tolerance(turn.config);
-        if self.lag() < PROMPT && self.target.is_none_or(|it| it.last_offset <= applied) {
+        let has_reached_target = self.target.is_none_or(|target| target.last_offset <= applied);
+
+        if is_caught_up || (has_reached_target && self.lag() < PROMPT) {
             self.prompt_at = now;
+            self.has_stopped = false;
         }
-        if let Some(reached) = self.target.take_if(|it| it.last_offset <= applied) {
-            self.partitions = reached.partitions;
+        if has_reached_target {
+            self.target = None;
         }
-        self.unchanged_since.take_if(|_| applied > self.applied || !is_regular);
-        if applied < current.last_offset {
+        // A gap in the heartbeats can be a pause of the whole machine, which is no stall.
+        if is_caught_up || applied > self.applied || !is_regular {
+            self.unchanged_since = None;
+        }
+        if !is_caught_up {
             self.target.get_or_insert(current);
             self.unchanged_since.get_or_insert(now);
-        } else {
-            (self.partitions, self.unchanged_since) = (current.partitions, None);
-            self.prompt_at = now;
         }
-        (self.applied, self.heard_at) = (applied, now);
+        self.applied = applied;
+        self.heard_at = now;
+        self.heartbeat_due = now + tolerance(turn.config);
         self.failed_directories = request.offline_log_dirs.len();
+        self.is_known |= applied >= inherited_end.0 - 1;
+        self.has_stopped |= self.lag() >= patience(turn.config);
         if !is_regular || self.lag() > tolerance(turn.config) {
             self.steady_since = now;
+        }
+        self.update_work(turn, request.broker_id);
+    }
+
+    fn update_work(&mut self, turn: &Turn<'_, '_>, broker: i32) {
+        let work = turn.requests.workload.total(broker);
+        let current = Milestone { last_offset: turn.next_offset().0 - 1, work };
+        for milestone in self.milestone.into_iter().chain([current]) {
+            if self.applied < milestone.last_offset {
+                self.milestone = Some(milestone);
+                break;
+            }
+            self.milestone = None;
+            self.finished_work = milestone.work;
+            self.is_work_known = true;
+        }
+        debug_assert!(self.finished_work <= work, "a registered broker's workload only grows");
+        self.pending_changes = work.saturating_sub(self.finished_work);
+        if !self.is_work_known {
+            // The previous controller may have changed every one of its replicas.
+            let counted = turn.requests.census.broker(broker).map(|counts| counts.replicas);
+            self.pending_changes += counted.unwrap_or(turn.latest().partition_count()) as u64;
+        }
+        let changes = u32::try_from(self.pending_changes).unwrap_or(u32::MAX);
+        self.allowance = turn.config.broker_session_timeout + TIME_PER_CHANGE * changes;
+    }
+
+    /// Describes the heartbeats alone. The state of the failover is left at its default.
+    pub(super) fn describe(&self) -> Impairment {
+        Impairment {
+            is_known: self.is_known,
+            heartbeat_due: self.heartbeat_due,
+            lag: self.lag(),
+            slow_for: self.heard_at.since(self.prompt_at),
+            has_stopped: self.has_stopped,
+            pending_changes: self.pending_changes,
+            allowance: self.allowance,
+            failed_directories: self.failed_directories,
+            ..Impairment::default()
         }
     }
 
     /// A lower bound of the age of the oldest committed record that it lacked at its last heartbeat.
-    pub(super) fn lag(&self) -> Duration {
-        self.target.map_or(Duration::ZERO, |it| self.heard_at.since(it.at))
-    }
-
-    /// The time for which it has applied every record late, or none.
-    pub(super) fn slow_for(&self) -> Duration {
-        self.heard_at.since(self.prompt_at)
+    fn lag(&self) -> Duration {
+        self.target.map_or(Duration::ZERO, |target| self.heard_at.since(target.at))
     }
 
     fn is_current(&self, turn: &Turn<'_, '_>) -> bool {
@@ -119,11 +194,8 @@ impl Progress {
         self.is_current(turn) && self.steady_since <= middle
     }
 
-    /// The time at which its offset stopped, if the work in the log cannot explain that.
+    /// The time at which its offset stopped, if its own work in the log cannot explain that.
     pub(super) fn stalled_since(&self, turn: &Turn<'_, '_>) -> Option<Instant> {
-        let work = turn.latest().partition_count().abs_diff(self.partitions);
-        let allowance = TIME_PER_PARTITION * u32::try_from(work).unwrap_or(u32::MAX);
-        let limit = turn.config.broker_session_timeout + allowance;
-        self.unchanged_since.filter(|since| turn.now().since(*since) >= limit)
+        self.unchanged_since.filter(|since| turn.now().since(*since) >= self.allowance)
     }
 }

@@ -49,6 +49,8 @@ pub(crate) struct Removals {
     queue: VecDeque<i32>,
     started: u64,
     pub(crate) demoted: BTreeSet<i32>,
+    /// The active brokers whose condition lacks [`Permission::Lead`](super::Permission::Lead).
+    pub(crate) passed_over: BTreeSet<i32>,
     /// The partitions that keep their leader. During a demotion or reassignment, a replica has joined
     /// them at a high watermark that stood still, so it can lack the `acks=1` messages since then.
     pub(crate) catching_up: Waits<PartitionId>,

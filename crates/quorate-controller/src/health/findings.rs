@@ -1,187 +1,225 @@
 //! The findings about single brokers.
+//!
+//! The symptoms decide whether there is a finding. What is known about the cause only adds advice.
 
-use quorate_core::Instant;
 use quorate_core::alarms::AlarmKind;
-use quorate_metadata::{Broker, Metadata};
-use quorate_wire::message::{DescribedAlarm, PartitionCount};
+use quorate_metadata::Broker;
+use quorate_wire::message::DescribedAlarm;
 
-use super::incidents::{Incidents, patience};
-use super::partition_name;
-use crate::ControllerConfig;
-use crate::brokers::{Brokers, Impairment};
+use super::incidents::{Replicas, patience};
+use super::{Judge, alarm, format_partitions, partition_name};
+use crate::brokers::{Condition, Impairment, Permission};
 use crate::census::{BrokerCounts, Counts};
 
 const MAX_ALARMS: usize = 100;
 const CHECK_LINKS: &str = "Check that the other brokers reach it at its advertised address, and \
                            that its producers do not outrun them";
 
-impl Incidents {
-    /// Only the active controller has `brokers`.
-    pub(super) fn alarms(
-        &self,
-        now: Instant,
-        config: &ControllerConfig,
-        latest: &Metadata,
-        counts: &Counts,
-        brokers: Option<&Brokers>,
-    ) -> Vec<DescribedAlarm> {
-        let impairment = |broker: &Broker| brokers?.impairment(broker);
-        let running = || latest.brokers().filter_map(impairment);
-        // If most brokers are slow, the cause is the rate of changes.
-        let is_busy = 2 * running().filter(|it| it.slow_for >= patience(config)).count()
-            > running().count().max(2);
-        let mut alarms = Vec::new();
-        for (&id, own) in &counts.brokers {
-            let broker = latest.broker(id);
-            let known = broker.and_then(impairment).unwrap_or_default();
-            let subject = Subject { now, config, latest, id, broker, own, known };
-            let messages = [
-                (AlarmKind::StalledBroker, subject.stalled(is_busy)),
-                (AlarmKind::IsolatedLeader, subject.isolated(self, counts)),
-                (AlarmKind::ReplacedLeader, subject.replaced()),
-                (AlarmKind::FailedDirectory, subject.failed_directory()),
-                (AlarmKind::UnderReplicated, subject.under_replicated(self)),
-            ];
-            alarms.extend(messages.into_iter().filter_map(|(kind, it)| Some((kind, id, it?))));
+pub(super) fn alarms(judge: &Judge<'_>, counts: &Counts) -> Vec<DescribedAlarm> {
+    let mut found = Vec::new();
+    for (&id, own) in &counts.brokers {
+        let subject = Subject::new(judge, id, own);
+        let messages = [
+            (AlarmKind::StalledBroker, subject.stalled()),
+            (AlarmKind::IsolatedLeader, subject.isolated(counts)),
+            (AlarmKind::ReplacedLeader, subject.replaced()),
+            (AlarmKind::FailedDirectory, subject.failed_directory()),
+            (AlarmKind::UnderReplicated, subject.under_replicated()),
+            (AlarmKind::UnstableBroker, subject.unstable()),
+        ];
+        for (kind, message) in messages {
+            found.extend(message.map(|message| (kind, id, message)));
         }
-        alarms.sort_by_key(|(kind, ..)| *kind);
-        let alarms = alarms.into_iter().take(MAX_ALARMS).map(|(kind, id, message)| {
-            let mut alarm = DescribedAlarm::default();
-            (alarm.code, alarm.node_id, alarm.message) = (kind.code().to_owned(), id, message);
-            alarm
-        });
-        alarms.collect()
     }
+    found.sort_by_key(|(kind, ..)| *kind);
+    found.truncate(MAX_ALARMS);
+    found.into_iter().map(|(kind, id, message)| alarm(kind, id, message)).collect()
 }
 
-/// One broker under examination. Each method returns the message of a finding, if that applies.
+/// One broker under examination. Each finding is a method that returns its message, if it applies.
 struct Subject<'a> {
-    now: Instant,
-    config: &'a ControllerConfig,
-    latest: &'a Metadata,
+    judge: &'a Judge<'a>,
     id: i32,
     /// Absent if the broker has replicas, but is not registered.
     broker: Option<&'a Broker>,
+    condition: Condition,
     own: &'a BrokerCounts,
-    known: Impairment,
+    impairment: Impairment,
 }
 
-impl Subject<'_> {
-    fn stalled(&self, is_cluster_busy: bool) -> Option<String> {
-        let (id, Impairment { lag, slow_for, is_held, veto, .. }) = (self.id, &self.known);
-        let is_confirmed =
-            (*is_held || veto.is_some()) && *lag >= self.config.broker_session_timeout;
-        let is_slow = *slow_for >= 2 * patience(self.config) && !is_cluster_busy;
-        if *lag < patience(self.config) && !is_confirmed && !is_slow {
+impl<'a> Subject<'a> {
+    fn new(judge: &'a Judge<'a>, id: i32, own: &'a BrokerCounts) -> Subject<'a> {
+        let broker = judge.latest.broker(id);
+        let condition = broker.map_or(Condition::Down, |broker| judge.condition(broker));
+        let impairment = broker.and_then(|broker| judge.impairment(broker)).unwrap_or_default();
+        Subject { judge, id, broker, condition, own, impairment }
+    }
+
+    fn stalled(&self) -> Option<String> {
+        if self.condition != Condition::Stalled {
             return None;
         }
-        let failover = match veto {
-            _ if *is_held => "It stays fenced until it catches up".to_owned(),
+        let id = self.id;
+        let impairment = &self.impairment;
+        // A restart would only hand the same work to the next broker.
+        let step = if impairment.is_within_allowance() {
+            format!(
+                "It has up to {} partition changes to apply, which can take {} s in all on a slow \
+                 disk. Check its disks, but do not restart it before then unless they have failed",
+                impairment.pending_changes,
+                impairment.allowance.as_secs()
+            )
+        } else {
+            format!("Check its disks, and restart it after `quorate broker can-stop {id}`")
+        };
+        let failover = match impairment.veto {
+            _ if impairment.is_held => "It stays fenced until it catches up".to_owned(),
             Some(partition) => format!(
                 "It is not fenced, because it has the last in-sync copy of {}, which allows unclean \
                  elections; stopping it starts one",
-                partition_name(self.latest, *partition)
+                partition_name(self.judge.latest, partition)
             ),
             None => self.failover(),
         };
         Some(format!(
             "broker {id} sends heartbeats, but has not kept up with the metadata log for {} s \
-             (leaderships: {}). Check its disks, and restart it unless it is busy creating \
-             partitions. {failover}",
-            lag.max(slow_for).as_secs(),
-            self.latest.leader_count(id)
+             (leaderships: {}). {step}. {failover}",
+            impairment.lag.max(impairment.slow_for).as_secs(),
+            self.judge.latest.leader_count(id)
         ))
     }
 
     fn replaced(&self) -> Option<String> {
+        let left = self.impairment.demoted_until?.since(self.judge.now);
         Some(format!(
             "broker {} has lost its leaderships, because no follower kept up with it. {CHECK_LINKS}. \
              It can lead again in {} s, or after a restart",
             self.id,
-            self.known.demoted_until?.since(self.now).as_secs()
+            left.as_secs()
         ))
     }
 
-    fn isolated(&self, incidents: &Incidents, counts: &Counts) -> Option<String> {
+    fn isolated(&self, counts: &Counts) -> Option<String> {
         let id = self.id;
-        let alone = Some(&self.own.alone).filter(|it| it.count > 0)?;
-        let followers = counts.brokers.iter().filter(|(follower, it)| {
-            it.dropped_by == [id]
-                && incidents.by_broker.get(follower).is_some_and(|it| !it.was_down)
+        if self.own.alone.count == 0 || !self.condition.permits(Permission::Blame) {
+            return None;
+        }
+        let accusers = counts.brokers.iter().filter(|&(&follower, own)| {
+            own.dropped_by == [id] && Subject::new(self.judge, follower, own).was_dropped_unfairly()
         });
-        (followers.count() >= 2).then(|| {
-            format!(
-                "broker {id} has dropped running followers that no other leader has dropped, and has \
-                 the only in-sync copy of {}. {CHECK_LINKS}. A restart may help, but takes these \
-                 partitions offline meanwhile. {}",
-                partitions(alone),
-                self.failover()
-            )
-        })
+        // A single follower is as likely to be at fault as its leader.
+        if accusers.count() < 2 {
+            return None;
+        }
+        Some(format!(
+            "broker {id} has dropped running followers that no other leader has dropped, and has \
+             the only in-sync copy of {}. {CHECK_LINKS}. A restart may help, but takes these \
+             partitions offline meanwhile. {}",
+            format_partitions(&self.own.alone),
+            self.failover()
+        ))
+    }
+
+    /// Whether this controller has seen the broker leave an ISR, and knows no fault that explains it.
+    fn was_dropped_unfairly(&self) -> bool {
+        let history = self.judge.incidents.history(self.id);
+        self.condition.permits(Permission::Accuse)
+            && history.is_some_and(|history| history.replicas == Replicas::Dropped)
     }
 
     fn failed_directory(&self) -> Option<String> {
-        let (id, lost) = (self.id, &self.own.lost);
-        (self.own.is_active && lost.count > 0 || self.known.failed_directories > 0).then(|| {
-            format!(
-                "broker {id} has a failed log directory, with replicas of {}. Its log names the \
-                 directory. Free space or replace the disk, and restart the broker after `quorate \
-                 broker can-stop {id}`. A new disk first needs `kafka-storage.sh format \
-                 --ignore-formatted`",
-                partitions(lost)
-            )
-        })
-    }
-
-    fn under_replicated(&self, incidents: &Incidents) -> Option<String> {
-        let (id, missing) = (self.id, &self.own.missing);
-        let incident = incidents.by_broker.get(&id)?;
-        let length = incident.whole_since.unwrap_or(self.now).since(incident.since);
-        if length < 2 * patience(self.config) || incidents.is_restarting(self.now, id) {
+        let id = self.id;
+        // Only a heartbeat shows a failed directory that has no replicas.
+        let has_lost_replicas = self.own.is_active && self.own.lost.count > 0;
+        if !has_lost_replicas && self.impairment.failed_directories == 0 {
             return None;
         }
-        let symptom = match (incident.has_relapsed, missing.count) {
-            (false, 0) => return None,
-            (false, _) => "has been out of sync",
-            (true, _) => "has kept falling out of sync",
+        Some(format!(
+            "broker {id} has a failed log directory, with replicas of {}. Its log names the \
+             directory. Free space or replace the disk, and restart the broker after `quorate \
+             broker can-stop {id}`. A new disk first needs `kafka-storage.sh format \
+             --ignore-formatted`",
+            format_partitions(&self.own.lost)
+        ))
+    }
+
+    fn under_replicated(&self) -> Option<String> {
+        let now = self.judge.now;
+        let history = self.judge.incidents.history(self.id)?;
+        let incident = history.incident.as_ref()?;
+        let length = match history.replicas {
+            Replicas::Whole(since) => since.since(incident.since),
+            _ => now.since(incident.since),
         };
-        let step = match (self.broker, &self.own.dropped_by[..]) {
-            (None, _) => {
-                format!("It is not registered; start it, or run `quorate broker drain {id}`")
-            }
-            (Some(it), _) if it.is_fenced() && !self.known.is_held => {
-                "It is fenced; start it, or read its log".to_owned()
-            }
-            _ if self.own.lost.count > 0 => "Repair its failed log directory".to_owned(),
-            _ if incident.was_down && !self.known.is_held => {
-                "It has returned, and may still be catching up".to_owned()
-            }
-            (_, [leader]) => {
+        if length < 2 * patience(self.judge.config) || incident.is_restart(now) {
+            return None;
+        }
+        let symptom = if incident.has_relapsed {
+            "has kept falling out of sync"
+        } else if self.own.missing.count > 0 {
+            "has been out of sync"
+        } else {
+            return None;
+        };
+        let throttle = self.own.throttled_topic.as_ref().map(|topic| {
+            format!(
+                ". A replication throttle on topic {topic} slows it; `kafka-reassign-partitions.sh \
+                 --verify` removes that of a finished reassignment"
+            )
+        });
+        Some(format!(
+            "broker {} {symptom} for {} s, and is missing from {}. {}{}. Stop no other broker \
+             without `quorate broker can-stop`",
+            self.id,
+            length.as_secs(),
+            format_partitions(&self.own.missing),
+            self.step_towards_sync(history.replicas),
+            throttle.unwrap_or_default()
+        ))
+    }
+
+    fn step_towards_sync(&self, replicas: Replicas) -> String {
+        let id = self.id;
+        let Some(broker) = self.broker else {
+            return format!("It is not registered; start it, or run `quorate broker drain {id}`");
+        };
+        let is_stalled = self.condition == Condition::Stalled;
+        if broker.is_fenced() && !is_stalled {
+            return "It is fenced; start it, or read its log".to_owned();
+        }
+        if self.own.lost.count > 0 {
+            return "Repair its failed log directory".to_owned();
+        }
+        if replicas == Replicas::Interrupted && !is_stalled {
+            return "It has returned, and may still be catching up".to_owned();
+        }
+        match self.own.dropped_by[..] {
+            [leader] => {
                 format!("Check its disks, and its link to broker {leader}, which leads them")
             }
             _ => "Read its log, and check its disks and its links to the other brokers".to_owned(),
-        };
+        }
+    }
+
+    /// The finding also lasts while the broker is down or starting, or no alert would ever fire.
+    fn unstable(&self) -> Option<String> {
+        let instability = self.judge.incidents.instability(self.id)?;
         Some(format!(
-            "broker {id} {symptom} for {} s, and is missing from {}. {step}. Stop no other broker \
-             without `quorate broker can-stop`",
-            length.as_secs(),
-            partitions(missing)
+            "broker {} keeps failing, unlike most others: it has been stopped or out of sync {} \
+             times in {} s. Read its log, and check its liveness probe, memory, disks and links. It \
+             gets its leaderships back once it has stayed in sync",
+            self.id,
+            instability.outages,
+            self.judge.now.since(instability.since).as_secs()
         ))
     }
 
     fn failover(&self) -> String {
-        let effect = match self.config.impaired_failover {
-            true => " is on, but its conditions were not met",
-            false => "=true fails over from such a broker",
+        let effect = if self.judge.config.impaired_failover {
+            " is on, but its conditions were not met"
+        } else {
+            "=true fails over from such a broker"
         };
         format!("quorate.broker.impaired.failover.enable{effect}; see docs/operating/fencing.md")
-    }
-}
-
-fn partitions(PartitionCount { count, examples, .. }: &PartitionCount) -> String {
-    match (count, examples.first()) {
-        (_, None) => "no partition at present".to_owned(),
-        (1, Some(name)) => format!("partition {name}"),
-        (_, Some(name)) => format!("{count} partitions, such as {name}"),
     }
 }

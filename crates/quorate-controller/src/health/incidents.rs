@@ -1,47 +1,76 @@
-//! The brokers whose replicas are missing or that do not apply the log, whatever the cause.
-//!
-//! The symptoms decide whether there is a finding. What is known about the cause only adds advice.
+//! The history of each broker's replicas, as far as this controller has seen it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::Instant;
-use quorate_metadata::Metadata;
+use quorate_metadata::{Broker, Metadata};
 
-use super::RESTART;
+use super::outages::{Baseline, Instability, Outages};
+use super::shutdowns::Shutdowns;
 use crate::ControllerConfig;
 use crate::brokers::Brokers;
 use crate::census::Counts;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 const MAX_PATIENCE: Duration = Duration::from_secs(30);
+/// The time after an orderly shutdown in which a broker may return and catch up.
+const RESTART: Duration = Duration::from_secs(600);
 
 /// The time for which a broker may lag behind the log, and for which it must be in sync to end an
 /// incident. Its replicas may be missing for twice as long.
-pub(super) fn patience(config: &ControllerConfig) -> Duration {
+pub(crate) fn patience(config: &ControllerConfig) -> Duration {
     config.replica_lag.min(MAX_PATIENCE)
 }
 
 /// A period in which a broker's replicas were missing, with at most short interruptions.
-#[derive(Default)]
 pub(super) struct Incident {
     pub(super) since: Instant,
-    /// Since when all its replicas have been in sync again.
-    pub(super) whole_since: Option<Instant>,
     pub(super) has_relapsed: bool,
-    is_orderly: bool,
-    /// Whether the broker has been out of service since its replicas were last in sync.
-    pub(super) was_down: bool,
+    /// The end of the time for a restart, if the broker has shut down in an orderly way.
+    restart_end: Option<Instant>,
+}
+
+/// The state of a broker's replicas at the latest observation.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Replicas {
+    /// All have been in sync since this time.
+    Whole(Instant),
+    /// Some have left their ISRs, and the broker has been in service ever since.
+    Dropped,
+    /// Some are missing, and the broker has been out of service since they were last in sync.
+    Interrupted,
+    /// Some were already missing at the first observation, so the cause is not known.
+    Inherited,
+}
+
+/// One broker that has replicas.
+pub(super) struct History {
+    pub(super) replicas: Replicas,
+    pub(super) incident: Option<Incident>,
+    /// Absent if the broker is not registered.
+    epoch: Option<i64>,
+    outages: Outages,
+}
+
+/// One observation of a broker.
+struct Sample {
+    epoch: Option<i64>,
+    is_up: bool,
+    is_whole: bool,
+    restart_end: Option<Instant>,
 }
 
 #[derive(Default)]
 pub(crate) struct Incidents {
-    pub(super) by_broker: BTreeMap<i32, Incident>,
+    by_broker: BTreeMap<i32, History>,
+    pub(crate) shutdowns: Shutdowns,
     pub(crate) next_observation: Instant,
 }
 
 impl Incidents {
-    /// Without `counts`, this node does not follow the replicas, and forgets the incidents.
+    /// Without `counts`, this node does not follow the replicas, and forgets their history. Only the
+    /// active controller has `brokers`.
     pub(crate) fn observe(
         &mut self,
         now: Instant,
@@ -52,36 +81,140 @@ impl Incidents {
     ) {
         self.next_observation = now + INTERVAL;
         let mut previous = std::mem::take(&mut self.by_broker);
-        for (&id, own) in counts.iter().flat_map(|it| &it.brokers).filter(|it| it.1.replicas > 0) {
+        let Some(counts) = counts else { return };
+        for (&id, own) in counts.brokers.iter().filter(|(_, own)| own.replicas > 0) {
             let broker = latest.broker(id);
+            let epoch = broker.map(Broker::epoch);
             // The counts can be older than a restart.
             let is_up =
-                own.is_active && broker.is_some_and(|it| it.is_active() && it.epoch() == own.epoch);
-            let is_whole = is_up && own.missing.count == 0;
-            let has_ended =
-                |it: &Incident| it.whole_since.is_some_and(|at| at + patience(config) <= now);
-            let mut incident = match previous.remove(&id).filter(|it| !has_ended(it)) {
-                Some(Incident { is_orderly: true, .. }) | None if is_whole => continue,
-                Some(incident) => incident,
-                None => Incident { since: now, ..Incident::default() },
+                own.is_active && broker.is_some_and(Broker::is_active) && epoch == Some(own.epoch);
+            let sample = Sample {
+                epoch,
+                is_up,
+                is_whole: is_up && own.missing.count == 0,
+                restart_end: broker.and_then(|own| self.shutdown_end(now, config, own, brokers)),
             };
-            incident.has_relapsed |= !is_whole && incident.whole_since.is_some();
-            incident.whole_since = is_whole.then(|| incident.whole_since.unwrap_or(now));
-            incident.was_down = !is_whole && (incident.was_down || !is_up);
-            incident.is_orderly |= broker.is_some_and(|it| {
-                it.in_controlled_shutdown()
-                    || brokers.is_some_and(|all| all.stopped_at(it).is_some())
-            });
-            self.by_broker.insert(id, incident);
+            let mut history = previous.remove(&id).unwrap_or_else(|| History::new(epoch));
+            history.record(now, patience(config), &sample);
+            self.by_broker.insert(id, history);
+        }
+        let all = self.by_broker.values().map(|history| &history.outages);
+        let Some(usual) = Baseline::of(all) else { return };
+        for history in self.by_broker.values_mut() {
+            if !matches!(history.replicas, Replicas::Whole(_)) {
+                history.outages.compare(&usual);
+            }
         }
     }
 
-    pub(crate) fn is_any_open(&self) -> bool {
-        !self.by_broker.is_empty()
+    /// Forgets the history of the replicas, but not the shutdowns, which every node follows.
+    pub(crate) fn forget(&mut self) {
+        self.by_broker.clear();
     }
 
-    /// Whether a broker has shut down in an orderly way, and still has time to return and catch up.
-    pub(super) fn is_restarting(&self, now: Instant, id: i32) -> bool {
-        self.by_broker.get(&id).is_some_and(|it| it.is_orderly && now < it.since + RESTART)
+    /// Whether a finding can begin or end without any record.
+    pub(crate) fn is_any_open(&self) -> bool {
+        let mut all = self.by_broker.values();
+        all.any(|history| history.incident.is_some() || history.outages.instability().is_some())
+    }
+
+    pub(super) fn history(&self, broker: i32) -> Option<&History> {
+        self.by_broker.get(&broker)
+    }
+
+    pub(super) fn instability(&self, broker: i32) -> Option<Instability> {
+        self.history(broker)?.outages.instability()
+    }
+
+    /// Returns the time until which a broker counts as restarting, if it has shut down in an orderly
+    /// way. A broker that stops again before it has caught up gets no more time.
+    pub(super) fn restart_end(
+        &self,
+        now: Instant,
+        config: &ControllerConfig,
+        broker: &Broker,
+        brokers: Option<&Brokers>,
+    ) -> Option<Instant> {
+        let of_shutdown = self.shutdown_end(now, config, broker, brokers)?;
+        let incident = self.history(broker.id()).and_then(|history| history.incident.as_ref());
+        let of_incident = incident.and_then(|incident| incident.restart_end);
+        Some(of_incident.map_or(of_shutdown, |end| end.min(of_shutdown)))
+    }
+
+    /// Like [`Incidents::restart_end`], from the shutdown of the current incarnation alone.
+    fn shutdown_end(
+        &self,
+        now: Instant,
+        config: &ControllerConfig,
+        broker: &Broker,
+        brokers: Option<&Brokers>,
+    ) -> Option<Instant> {
+        if let Some(released_at) = brokers.and_then(|brokers| brokers.released_at(broker)) {
+            return Some(released_at + RESTART);
+        }
+        if !broker.in_controlled_shutdown() {
+            return None;
+        }
+        if !broker.is_fenced() {
+            return Some(now + RESTART);
+        }
+        match self.shutdowns.age(broker) {
+            Some(age) => Some(now + RESTART.saturating_sub(age)),
+            // The shutdown can be of any age, so it gets only the time of any other incident.
+            None => Some(now + 2 * patience(config)),
+        }
+    }
+}
+
+impl Incident {
+    pub(super) fn is_restart(&self, now: Instant) -> bool {
+        self.restart_end.is_some_and(|end| now < end)
+    }
+}
+
+impl History {
+    fn new(epoch: Option<i64>) -> History {
+        History {
+            replicas: Replicas::Inherited,
+            incident: None,
+            epoch,
+            outages: Outages::default(),
+        }
+    }
+
+    fn record(&mut self, now: Instant, patience: Duration, sample: &Sample) {
+        let whole_since = match self.replicas {
+            Replicas::Whole(since) => Some(since),
+            _ => None,
+        };
+        let whole_for = whole_since.map_or(Duration::ZERO, |since| now.since(since));
+        self.outages.expire(now, patience, whole_for);
+        if whole_for >= patience {
+            self.incident = None;
+        }
+        let has_restarted = std::mem::replace(&mut self.epoch, sample.epoch) != sample.epoch;
+        if sample.is_whole {
+            self.replicas = Replicas::Whole(whole_since.unwrap_or(now));
+            // A restart ends once the broker has caught up, because the next one may follow at once.
+            self.incident.take_if(|incident| incident.restart_end.is_some());
+            return;
+        }
+
+        if whole_since.is_some() {
+            self.replicas = Replicas::Dropped;
+            self.outages.on_start(now, patience);
+        }
+        if has_restarted || !sample.is_up {
+            self.replicas = Replicas::Interrupted;
+            self.outages.on_down();
+        }
+        let has_relapsed = whole_since.is_some() && self.incident.is_some();
+        let incident =
+            self.incident.get_or_insert(Incident { since: now, has_relapsed, restart_end: None });
+        incident.has_relapsed |= has_relapsed;
+        if let Some(end) = sample.restart_end {
+            let latest_end = incident.restart_end.unwrap_or(incident.since + RESTART);
+            incident.restart_end = Some(end.min(latest_end));
+        }
     }
 }

@@ -140,12 +140,14 @@ impl<'a> Change<'a> {
     }
 
     /// Keeps the leader or elects another. With `prefers_first`, the first replica takes over.
-    /// A demoted replica leads only if no other with the same claim can.
+    /// A demoted replica leads only if no other with the same claim can. Among the rest, one that is
+    /// passed over comes last, but only in a clean election that needs a new leader.
     pub(super) fn elect(
         &mut self,
         prefers_first: bool,
         can_lead: impl Fn(i32) -> bool,
         is_demoted: impl Fn(i32) -> bool,
+        is_passed_over: impl Fn(i32) -> bool,
     ) {
         let can_lead =
             |replica: &i32| self.assignment.replicas.contains(replica) && can_lead(*replica);
@@ -156,10 +158,12 @@ impl<'a> Change<'a> {
             self.assignment.replicas.first().filter(|id| prefers_first && would_stay(**id));
         let candidates =
             preferred.into_iter().chain(Some(&self.leader)).chain(&self.assignment.replicas);
-        let mut candidates = candidates.filter(|id| complete.contains(id) && can_lead(id));
-        let first = candidates.next();
-        let promoted = first.into_iter().chain(candidates).find(|id| !is_demoted(**id));
-        if let Some(&leader) = promoted.or(first) {
+        let candidates = candidates.copied().filter(|id| complete.contains(id) && can_lead(id));
+        // A broker's condition neither deposes a leader nor overrules a preferred election.
+        let is_exempt = |id: i32| id == self.leader || Some(&id) == preferred;
+        let drawbacks = |id: &i32| (is_demoted(*id), is_passed_over(*id) && !is_exempt(*id));
+        let flawless = candidates.clone().find(|id| drawbacks(id) == (false, false));
+        if let Some(leader) = flawless.or_else(|| candidates.min_by_key(drawbacks)) {
             self.leader = leader;
             self.last_known.clear();
             if self.isr.is_empty() {

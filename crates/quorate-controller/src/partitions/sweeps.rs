@@ -140,7 +140,7 @@ impl Sweeps {
             let first = partition.replicas().first().filter(|it| **it != partition.leader());
             if let Some(&end) = first.and_then(|it| self.warming.get(it)).filter(|it| **it > now) {
                 self.retry = Some(self.retry.map_or(end, |it| it.min(end)));
-            } else if first.is_some() {
+            } else if first.is_some_and(|&preferred| !updater.is_passed_over(preferred)) {
                 let target = Target { election: Election::Preferred, ..Target::default() };
                 moved += usize::from(updater.change(partition, target).is_some());
             }

@@ -246,7 +246,9 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         let prefers_first = target.election == Election::Preferred && !is_catching_up;
         let is_demoted = |id| demoted.contains(&id) && !(is_catching_up && id == leader);
         let is_deposed = |id| target.election == Election::Handover && id == leader;
-        change.elect(prefers_first, is_available, |id| is_demoted(id) || is_deposed(id));
+        let is_passed_over = |id| target.election != Election::Unclean && self.is_passed_over(id);
+        let steps_back = |id| is_demoted(id) || is_deposed(id);
+        change.elect(prefers_first, is_available, steps_back, is_passed_over);
 
         let version = self.turn.metadata_version();
         let mut record = change.to_record(version);
@@ -335,6 +337,11 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
 
     pub(crate) fn min_isr(&mut self, partition: Partition<'_>) -> usize {
         self.rules(partition.id().topic).min_isr.min(partition.replicas().len())
+    }
+
+    /// Whether a broker's condition makes it the last choice as a new leader.
+    pub(super) fn is_passed_over(&self, broker: i32) -> bool {
+        self.removals.passed_over.contains(&broker)
     }
 
     /// Whether a broker is being fenced in a later batch than these records.

@@ -9,6 +9,7 @@ use quorate_wire::message::{
     SharedTopicResult,
 };
 use quorate_wire::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord, TopicRecord};
+use tracing::warn;
 
 use super::assignment::{Assigner, Layout, requested_partitions};
 use super::defaults::{TopicDefaults, config_entry};
@@ -24,6 +25,12 @@ use crate::request::Responder;
 use crate::turn::{Sink, Turn};
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
+/// The topics that brokers create by themselves, each with the key of its replication factor.
+const INTERNAL_TOPICS: [(&str, &str); 3] = [
+    ("__consumer_offsets", "offsets.topic.replication.factor"),
+    ("__transaction_state", "transaction.state.log.replication.factor"),
+    ("__share_group_state", "share.coordinator.state.topic.replication.factor"),
+];
 
 /// A topic that has passed validation.
 struct NewTopic<'a> {
@@ -90,6 +97,9 @@ fn create_all(
     for topic in allowed {
         let outcome = validate(turn, &assigner, topic)
             .and_then(|new| quota.charge(new.layout.partitions).map(|()| new));
+        if let Err(error) = &outcome {
+            warn_if_internal(turn, &topic.name, error);
+        }
         outcomes.push((&topic.name, outcome));
     }
 
@@ -126,6 +136,23 @@ fn create_all(
         },
     });
     Ok(SharedCreateTopicsResponse { topics: results.collect(), ..Default::default() })
+}
+
+/// No client sees this refusal: consumers and transactions only keep waiting for a coordinator.
+fn warn_if_internal(turn: &mut Turn<'_, '_>, name: &str, error: &ApiError) {
+    let Some(&(topic, setting)) = INTERNAL_TOPICS.iter().find(|(topic, _)| *topic == name) else {
+        return;
+    };
+    if error.code == code::INVALID_REPLICATION_FACTOR
+        && turn.requests.internal_topic_warnings.admit(turn.cx.now(), topic).is_some()
+    {
+        warn!(
+            topic,
+            setting,
+            reason = error.message,
+            "cannot create an internal topic; start more brokers, or lower this setting on the brokers"
+        );
+    }
 }
 
 fn validate<'a>(

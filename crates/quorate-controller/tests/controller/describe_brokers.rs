@@ -38,10 +38,14 @@ fn broker_ids(h: &Harness, id: ReplyId) -> Result<Vec<i32>, ErrorCode> {
     Ok(response(h, id)?.brokers.iter().map(|broker| broker.broker_id).collect())
 }
 
-pub(crate) fn health(h: &mut Harness) -> ClusterHealth {
+pub(crate) fn view(h: &mut Harness) -> DescribeBrokersResponse {
     let id = send(h, None);
     h.settle();
-    response(h, id).unwrap().health.unwrap()
+    response(h, id).unwrap()
+}
+
+pub(crate) fn health(h: &mut Harness) -> ClusterHealth {
+    view(h).health.unwrap()
 }
 
 fn heartbeat(broker_id: i32) -> BrokerHeartbeatRequest {

@@ -42,6 +42,8 @@ pub(crate) struct Harness {
     pub(crate) actions: Vec<ServiceAction>,
     /// Unless this is set, a resignation fails the test.
     pub(crate) may_resign: bool,
+    /// Whether batches get the controller's time. Otherwise their timestamps are 0.
+    pub(crate) dates_batches: bool,
     /// The sender of direct requests.
     pub(crate) principal: Principal,
     standby: Controller,
@@ -112,6 +114,7 @@ impl Harness {
             replies: BTreeMap::new(),
             actions: Vec::new(),
             may_resign: false,
+            dates_batches: false,
             principal: Principal::anonymous(),
             standby: Controller::new(config()),
             now: Instant::default(),
@@ -311,10 +314,16 @@ impl Harness {
 
     /// Adds an uncommitted batch to the log.
     pub(crate) fn append(&mut self, values: &[Bytes]) -> &CommittedBatch {
-        let (batch, _) = Batch::parse(&encode_data(self.end, self.epoch.0, 0, values)).unwrap();
+        let bytes = encode_data(self.end, self.epoch.0, self.wall_ms(), values);
+        let (batch, _) = Batch::parse(&bytes).unwrap();
         self.end = batch.end_offset();
         self.uncommitted.extend(CommittedBatch::new(batch));
         self.uncommitted.last().unwrap()
+    }
+
+    fn wall_ms(&self) -> i64 {
+        let elapsed = self.now.since(Instant::default()).as_millis();
+        if self.dates_batches { elapsed.try_into().unwrap() } else { 0 }
     }
 
     fn carry_out_actions(&mut self) {

@@ -34,7 +34,7 @@ pub struct DescribeBrokersResponse {
     pub false_fencings: i32,
     /// The number of registered brokers.
     pub broker_count: i32,
-    /// Up to 10,000 brokers, by ascending id.
+    /// Up to 10,000 brokers, by ascending id. Retired brokers are the first to be left out.
     pub brokers: Vec<DescribedBroker>,
     /// Absent if one broker was requested, and in older releases.
     #[doc(hidden)]
@@ -87,6 +87,10 @@ pub struct DescribedBroker {
     #[doc(hidden)]
     #[wire(tag = 4)]
     pub rack: String,
+    /// The name of its condition, such as `fit` or `stalled`. Absent up to 0.1.4.
+    #[doc(hidden)]
+    #[wire(tag = 5)]
+    pub condition: String,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
@@ -166,6 +170,16 @@ pub struct ClusterHealth {
     /// The findings about single brokers. They were checked if `under_replicated` is present.
     #[wire(tag = 4)]
     pub alarms: Vec<super::DescribedAlarm>,
+    /// The writable partitions with three or more replicas that have only one in sync. Absent until
+    /// counted, and up to 0.1.4.
+    #[wire(tag = 5)]
+    pub single_copy: Option<PartitionCount>,
+    /// The number of replicated partitions whose minimum ISR no dynamic config sets.
+    #[wire(tag = 6)]
+    pub unknown_min_isr: i32,
+    /// Facts that are no fault. They are untrusted text.
+    #[wire(tag = 7)]
+    pub information: Vec<String>,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,

@@ -136,6 +136,15 @@ pub struct ReplicaDiagnostics {
     #[doc(hidden)]
     #[wire(tag = 3)]
     pub has_found_damage: bool,
+    /// The free space of the node's disk in bytes, or -1 if it is not known. Absent up to 0.1.4.
+    #[doc(hidden)]
+    #[wire(tag = 4, default = -1)]
+    pub free_bytes: i64,
+    /// The milliseconds until a certificate expires that is due for renewal, or -1 if none is due.
+    /// It is 0 after the expiry. Absent up to 0.1.4.
+    #[doc(hidden)]
+    #[wire(tag = 5, default = -1)]
+    pub certificate_left_ms: i64,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,

@@ -7,7 +7,8 @@ use quorate_metadata::{Metadata, NO_LEADER, PartitionId, TOPIC_RESOURCE};
 
 use super::memory::Drain;
 use crate::balance::sizes::capacity_for;
-use crate::balance::{Fill, Sizes, Stage, StoredPlan, layout};
+use crate::balance::{Fill, Sizes, Stage, StoredPlan, hold, layout};
+use crate::brokers::Condition;
 use crate::configs::schema::MIN_INSYNC_REPLICAS;
 
 const NO_SIZES: &str =
@@ -20,6 +21,8 @@ pub(super) struct Job {
     pub(super) sizes: Sizes,
     /// The brokers that no longer report their sizes. They receive nothing.
     pub(super) silent: Vec<i32>,
+    /// The running brokers whose condition lets them receive nothing.
+    pub(super) unfit: Vec<(i32, Condition)>,
     /// The brokers that choose their directories themselves.
     pub(super) refusing: Vec<i32>,
     /// Whether some broker's sizes were never readable.
@@ -93,13 +96,8 @@ impl Job {
     /// Also pins the selected partitions that lack a broker, or are below their minimum ISR.
     fn layout(&self, dead: &[i32], mut select: impl FnMut(&mut Partition) -> bool) -> Layout {
         let mut layout = layout(&self.metadata, dead);
-        for it in layout
-            .brokers
-            .iter_mut()
-            .filter(|it| it.state == BrokerState::Active && self.silent.contains(&it.id))
-        {
-            it.state = BrokerState::Held;
-        }
+        hold(&mut layout, &self.silent);
+        hold(&mut layout, &Vec::from_iter(self.unfit.iter().map(|(id, _)| *id)));
         let states: BTreeMap<_, _> = layout.brokers.iter().map(|it| (it.id, it.state)).collect();
         let active = states.values().filter(|it| **it == BrokerState::Active).count();
         for it in &mut layout.partitions {
@@ -129,7 +127,11 @@ impl Job {
     }
 
     /// Puts the likely cause before the planner's reason.
-    fn explain(&self, reason: String) -> String {
+    fn explain(&self, mut reason: String) -> String {
+        if let Some((id, condition)) = self.unfit.first() {
+            reason =
+                format!("broker {id} {}, so it receives nothing; {reason}", condition.phrase());
+        }
         match (&self.silent[..], &self.refusing[..]) {
             ([], []) => reason,
             ([], ids) => format!(

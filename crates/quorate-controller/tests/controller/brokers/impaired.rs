@@ -8,10 +8,10 @@ use super::cluster::*;
 use crate::describe_brokers::health;
 use crate::fixtures::{assigned, create};
 
-const NONE: [&str; 0] = [];
+pub(super) const NONE: [&str; 0] = [];
 
 /// Broker 1 leads partitions 0 and 2, and broker 2 leads partition 1.
-fn cluster(is_enabled: bool) -> Cluster {
+pub(super) fn cluster(is_enabled: bool) -> Cluster {
     let key = "quorate.broker.impaired.failover.enable";
     let mut cluster = Cluster::with(33, true, |it| {
         it.max_idle_interval = Duration::from_secs(1);
@@ -22,12 +22,12 @@ fn cluster(is_enabled: bool) -> Cluster {
     cluster
 }
 
-fn findings(cluster: &mut Cluster) -> Vec<String> {
+pub(super) fn findings(cluster: &mut Cluster) -> Vec<String> {
     health(cluster).alarms.iter().map(|it| format!("{} {}", it.code, it.node_id)).collect()
 }
 
 /// Returns a function that passes seconds, in which these brokers stay at the current offset.
-fn stall(cluster: &Cluster, ids: &'static [i32]) -> impl Fn(&mut Cluster, u32) + use<> {
+pub(super) fn stall(cluster: &Cluster, ids: &'static [i32]) -> impl Fn(&mut Cluster, u32) + use<> {
     let offset = cluster.end_offset() - 1;
     move |cluster, seconds| {
         for _ in 0..seconds {
@@ -92,9 +92,58 @@ fn a_broker_gets_time_to_create_partitions() {
     let pass = stall(cluster, &[1]);
     create(cluster, assigned("new", &Vec::from_iter((0..1000).map(|it| (it, &[2, 1][..])))));
     cluster.alter(1, &[2, 3, 4]);
-    pass(cluster, 58);
+    pass(cluster, 208);
     assert!(!cluster.is_fenced(1));
     pass(cluster, 3);
+    assert!(cluster.is_fenced(1));
+}
+
+/// Broker 2 takes over 1,300 leaderships from broker 1, while the others have nothing to do.
+#[test]
+fn a_broker_gets_time_for_its_own_leaderships_also_across_a_failover() {
+    for has_failover in [false, true] {
+        let cluster = &mut cluster(true);
+        create(
+            cluster,
+            assigned("many", &Vec::from_iter((0..1300).map(|it| (it, &[1, 2, 3][..])))),
+        );
+        cluster.pass(3, &ALL);
+        let offset = cluster.end_offset() - 1;
+        let pass = |cluster: &mut Cluster, seconds| {
+            for _ in 0..seconds {
+                cluster.beat(2, |it| it.current_metadata_offset = offset);
+                cluster.pass(1, &[3, 4]);
+            }
+        };
+        cluster.fence(1);
+        let topic = create(cluster, assigned("led-by-3", &[(0, &[3, 2, 4])])).topic_id;
+        pass(cluster, 5);
+        if has_failover {
+            cluster.failover();
+        }
+        pass(cluster, 30);
+        let mut drop = cluster.alteration(1, &[3, 4]);
+        (drop.broker_id, drop.broker_epoch, drop.topics[0].topic_id) = (3, cluster.epoch(3), topic);
+        let entry = &mut drop.topics[0].partitions[0];
+        (entry.partition_index, entry.leader_epoch, entry.partition_epoch) = (0, 0, 0);
+        assert_eq!(cluster.call(&drop).topics[0].partitions[0].isr, [3, 4]);
+        pass(cluster, 200);
+        assert!(!cluster.is_fenced(2), "{has_failover}");
+        let alarm = health(cluster).alarms.remove(0);
+        assert_eq!((alarm.code.as_str(), alarm.node_id), ("stalled-broker", 2));
+        assert!(alarm.message.contains("do not restart it before then"), "{}", alarm.message);
+        pass(cluster, 60);
+        assert!(cluster.is_fenced(2), "a hung broker is fenced later: {has_failover}");
+    }
+}
+
+#[test]
+fn the_work_of_other_brokers_excuses_no_stall() {
+    let cluster = &mut cluster(true);
+    let pass = stall(cluster, &[1]);
+    create(cluster, assigned("new", &Vec::from_iter((0..1000).map(|it| (it, &[2, 3][..])))));
+    cluster.alter(1, &[2, 3, 4]);
+    pass(cluster, 12);
     assert!(cluster.is_fenced(1));
 }
 
@@ -172,13 +221,37 @@ fn a_shrink_is_accepted_if_the_followers_may_be_at_fault() {
 fn a_leader_is_blamed_only_if_it_alone_has_dropped_its_followers() {
     let cluster = &mut cluster(false);
     assert_eq!(cluster.alter(0, &[1]).isr, [1]);
-    cluster.failover();
     cluster.pass(2, &ALL);
     assert_eq!(findings(cluster), ["isolated-leader 1"]);
     cluster.alter(1, &[2, 1, 4]);
     assert_eq!(findings(cluster), NONE);
     cluster.pass(60, &ALL);
     assert_eq!(findings(cluster), ["under-replicated 2", "under-replicated 3"]);
+}
+
+#[test]
+fn a_new_controller_blames_no_leader_for_drops_that_it_has_not_seen() {
+    let cluster = &mut cluster(false);
+    for id in [2, 3] {
+        cluster.pass(10, &Vec::from_iter(ALL.into_iter().filter(|other| *other != id)));
+        cluster.start(id, false);
+    }
+    assert_eq!(cluster.show(0), "leader 1 isr [1]");
+    cluster.failover();
+    cluster.pass(59, &ALL);
+    assert_eq!(findings(cluster), NONE);
+    cluster.pass(3, &ALL);
+    assert_eq!(findings(cluster), ["under-replicated 2", "under-replicated 3"]);
+}
+
+#[test]
+fn a_leader_is_not_blamed_for_dropping_stalled_followers() {
+    let cluster = &mut cluster(false);
+    let pass = stall(cluster, &[2, 3]);
+    pass(cluster, 33);
+    assert_eq!(cluster.alter(0, &[1]).isr, [1]);
+    pass(cluster, 2);
+    assert_eq!(findings(cluster), ["stalled-broker 2", "stalled-broker 3"]);
 }
 
 #[test]

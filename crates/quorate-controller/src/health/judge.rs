@@ -1,0 +1,138 @@
+//! Decides the [`Condition`] of each broker. No other code weighs this evidence.
+
+use quorate_core::Instant;
+use quorate_metadata::{Broker, Metadata};
+
+use super::RETRY;
+use super::incidents::{Incidents, patience};
+use crate::ControllerConfig;
+use crate::brokers::{Brokers, Condition, Impairment, select_listed};
+use crate::census::Census;
+use crate::turn::Turn;
+
+/// All that a controller knows about the brokers at one moment.
+pub(crate) struct Judge<'a> {
+    pub(crate) now: Instant,
+    pub(super) config: &'a ControllerConfig,
+    pub(crate) latest: &'a Metadata,
+    pub(crate) census: &'a Census,
+    pub(super) incidents: &'a Incidents,
+    /// Only the active controller gets heartbeats.
+    pub(super) brokers: Option<&'a Brokers>,
+    /// Whether most brokers are slow. The cause is then the rate of changes.
+    is_cluster_busy: bool,
+}
+
+impl<'a> Judge<'a> {
+    pub(crate) fn new(
+        now: Instant,
+        config: &'a ControllerConfig,
+        latest: &'a Metadata,
+        census: &'a Census,
+        incidents: &'a Incidents,
+        brokers: Option<&'a Brokers>,
+    ) -> Judge<'a> {
+        let mut running = 0;
+        let mut slow = 0;
+        for impairment in brokers.iter().flat_map(|brokers| brokers.impairments(latest)) {
+            running += 1;
+            // Heartbeats are not in step, so the others must count before the first one stalls.
+            if impairment.slow_for >= patience(config) / 2 {
+                slow += 1;
+            }
+        }
+        // One slow broker is never a majority, not even of one.
+        let is_cluster_busy = slow >= 2 && 2 * slow > running;
+        Judge { now, config, latest, census, incidents, brokers, is_cluster_busy }
+    }
+
+    /// Creates the judge of the active controller.
+    pub(crate) fn of_active(turn: &'a Turn<'_, '_>, brokers: &'a Brokers) -> Judge<'a> {
+        let census = &turn.requests.census;
+        let incidents = &turn.requests.health.incidents;
+        Judge::new(turn.now(), turn.config, turn.latest(), census, incidents, Some(brokers))
+    }
+
+    pub(crate) fn condition(&self, broker: &Broker) -> Condition {
+        let has_replicas = self.census.broker(broker.id()).map(|counts| counts.replicas > 0);
+        let in_log = Condition::in_log(broker, has_replicas);
+        if broker.is_fenced() {
+            return self.of_fenced(broker, in_log);
+        }
+        let Some(brokers) = self.brokers else { return in_log };
+        if !brokers.is_active(broker) {
+            return Condition::Stopping;
+        }
+        match brokers.impairment(broker) {
+            Some(impairment) => self.of_running(broker, &impairment),
+            None => Condition::Unknown,
+        }
+    }
+
+    /// Returns the brokers for a list of at most `limit`, by ascending id.
+    pub(crate) fn list(&self, limit: usize) -> Vec<(&'a Broker, Condition)> {
+        let all = self.latest.brokers().map(|broker| (broker, self.condition(broker)));
+        select_listed(all.collect(), limit)
+    }
+
+    pub(super) fn impairment(&self, broker: &Broker) -> Option<Impairment> {
+        self.brokers?.impairment(broker)
+    }
+
+    fn of_fenced(&self, broker: &Broker, in_log: Condition) -> Condition {
+        if self.impairment(broker).is_some_and(|impairment| self.is_confirmed(&impairment)) {
+            return Condition::Stalled;
+        }
+        // A new broker has no replicas either, so this comes before the test for a retired one.
+        if self.sends_heartbeats(broker) {
+            return Condition::Starting;
+        }
+        let restart_end = self.incidents.restart_end(self.now, self.config, broker, self.brokers);
+        if in_log == Condition::Down && restart_end.is_some_and(|end| self.now < end) {
+            return Condition::Stopped;
+        }
+        in_log
+    }
+
+    fn of_running(&self, broker: &Broker, impairment: &Impairment) -> Condition {
+        if self.is_confirmed(impairment) {
+            return Condition::Stalled;
+        }
+        let is_slow = impairment.slow_for >= 2 * patience(self.config);
+        if impairment.has_stopped || is_slow {
+            // Load explains a broker that advances, or that has enough work. If all brokers stop
+            // without work, all are stalled.
+            let is_explained = !impairment.has_stopped || impairment.is_within_allowance();
+            if self.is_cluster_busy && is_explained {
+                return Condition::Busy;
+            }
+            return Condition::Stalled;
+        }
+        if !impairment.is_known {
+            return Condition::Unknown;
+        }
+        if impairment.is_late(self.now) {
+            return Condition::Behind;
+        }
+        if self.incidents.instability(broker.id()).is_some() {
+            return Condition::Unstable;
+        }
+        Condition::Fit
+    }
+
+    /// Whether the failover has fenced the broker as stalled, or would have without a veto. A new
+    /// controller holds every fenced broker until it has caught up, so the lag must confirm it.
+    fn is_confirmed(&self, impairment: &Impairment) -> bool {
+        let is_selected = impairment.is_held || impairment.veto.is_some();
+        is_selected && impairment.lag >= self.config.broker_session_timeout
+    }
+
+    fn sends_heartbeats(&self, broker: &Broker) -> bool {
+        let Some(brokers) = self.brokers else { return false };
+        let Some(last_contact) = brokers.last_contact(broker.id()) else { return false };
+        let silence = self.now.since(last_contact);
+        // A broker that was fenced early keeps its session, so only a later heartbeat counts.
+        let fencing = brokers.early_fencing(self.now, broker.id());
+        silence < RETRY && fencing.is_none_or(|fencing| silence < fencing.age)
+    }
+}

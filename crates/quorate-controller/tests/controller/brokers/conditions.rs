@@ -1,0 +1,232 @@
+//! The condition of a broker, and its effect on elections and healing.
+
+use std::time::Duration;
+
+use quorate_wire::message::{ElectLeadersRequest, ElectLeadersTopic};
+
+use super::cluster::*;
+use super::impaired::{NONE, cluster, findings, stall};
+use crate::admin::configs::edits;
+use crate::describe_brokers::{health, view};
+use crate::fixtures::{assigned, create, topic};
+
+pub(super) fn conditions(cluster: &mut Cluster) -> Vec<String> {
+    view(cluster).brokers.into_iter().map(|broker| broker.condition).collect()
+}
+
+fn with_no_ops(set: impl FnOnce(&mut quorate_controller::ControllerConfig)) -> Cluster {
+    Cluster::with(33, true, |config| {
+        config.max_idle_interval = Duration::from_secs(1);
+        set(config);
+    })
+}
+
+/// Passes seconds in which only `live` apply the log, and `stalled` stays at an old offset.
+fn pass_stalled(cluster: &mut Cluster, seconds: u32, stalled: i32, offset: i64, live: &[i32]) {
+    for _ in 0..seconds {
+        cluster.beat(stalled, |it| it.current_metadata_offset = offset);
+        cluster.pass(1, live);
+    }
+}
+
+#[test]
+fn a_broker_is_behind_before_it_is_stalled_and_until_it_has_caught_up() {
+    let cluster = &mut cluster(false);
+    assert_eq!(conditions(cluster), ["fit"; 4]);
+    let old = cluster.end_offset() - 1;
+    pass_stalled(cluster, 5, 1, old, &[2, 3, 4]);
+    assert_eq!(conditions(cluster), ["behind", "fit", "fit", "fit"]);
+    pass_stalled(cluster, 28, 1, old, &[2, 3, 4]);
+    assert_eq!(conditions(cluster)[0], "stalled");
+    pass_stalled(cluster, 2, 1, old + 5, &[2, 3, 4]);
+    assert_eq!(conditions(cluster)[0], "stalled", "one step is not enough");
+    cluster.pass(1, &ALL);
+    assert_eq!(conditions(cluster)[0], "fit");
+}
+
+#[test]
+fn a_new_controller_knows_a_broker_after_one_current_heartbeat() {
+    let cluster = &mut cluster(false);
+    let pass = stall(cluster, &[1]);
+    pass(cluster, 40);
+    cluster.failover();
+    assert_eq!(conditions(cluster), ["unknown"; 4]);
+    pass(cluster, 1);
+    assert_eq!(conditions(cluster), ["unknown", "fit", "fit", "fit"]);
+    pass(cluster, 31);
+    assert_eq!(conditions(cluster)[0], "stalled");
+}
+
+#[test]
+fn equal_work_makes_brokers_busy_but_a_stall_of_all_without_work_is_reported() {
+    for (partitions, condition, reported) in [(1000, "busy", 0), (1, "stalled", 4)] {
+        let cluster = &mut cluster(false);
+        let pass = stall(cluster, &ALL);
+        assert_eq!(create(cluster, topic("new", partitions, 4)).error_code, 0);
+        pass(cluster, 40);
+        assert_eq!(conditions(cluster), [condition; 4]);
+        assert_eq!(findings(cluster).len(), reported);
+    }
+}
+
+#[test]
+fn a_clean_election_passes_over_a_stalled_broker_only_if_another_can_lead() {
+    for (has_failover, first) in [(false, "leader 3 isr [2, 3]"), (true, "leader 2 isr [2, 3]")] {
+        let cluster = &mut with_no_ops(|_| {});
+        let replicas = [&[1, 2, 3][..], &[1, 2], &[2, 1, 3]];
+        cluster.create(1, replicas.map(|ids| partition(ids, ids)).into());
+        stall(cluster, &[2])(cluster, 35);
+        if has_failover {
+            cluster.failover();
+        }
+        cluster.fence(1);
+        assert_eq!(
+            [0, 1, 2].map(|index| cluster.show(index)),
+            [first, "leader 2 isr [2]", "leader 2 isr [2, 3]"]
+        );
+    }
+}
+
+#[test]
+fn an_unclean_election_keeps_kafkas_order() {
+    let cluster = &mut with_no_ops(|_| {});
+    cluster.create(1, vec![partition(&[1, 2, 3], &[1])]);
+    cluster.inherit(&[config("unclean.leader.election.enable", "true")]);
+    stall(cluster, &[2])(cluster, 35);
+    assert_eq!(conditions(cluster)[1], "stalled");
+    cluster.fence(1);
+    assert_eq!(cluster.show(0), "leader 2 isr [2] recovering");
+}
+
+#[test]
+fn the_rebalance_passes_over_a_stalled_broker_but_an_operator_can_elect_it() {
+    let cluster = &mut with_no_ops(|config| {
+        config.leader_imbalance_check_interval = Duration::from_secs(60);
+    });
+    cluster.create(1, vec![partition(&[1, 2], &[2, 1]); 2]);
+    let pass = stall(cluster, &[1]);
+    pass(cluster, 130);
+    assert_eq!([0, 1].map(|index| cluster.partition(index).leader), [2, 2]);
+    let topics =
+        vec![ElectLeadersTopic { topic: "t".into(), partitions: vec![0], ..Default::default() }];
+    cluster.call(&ElectLeadersRequest { topic_partitions: Some(topics), ..Default::default() });
+    pass(cluster, 60);
+    assert_eq!([0, 1].map(|index| cluster.partition(index).leader), [1, 2]);
+    cluster.pass(61, &ALL);
+    assert_eq!(cluster.partition(1).leader, 1);
+}
+
+#[test]
+fn healing_gives_a_stalled_broker_nothing_and_waits_to_know_it_after_a_failover() {
+    let cluster = &mut with_no_ops(|config| {
+        assert!(config.set("quorate.broker.heal.after.ms", "10000").unwrap());
+    });
+    cluster.create(1, vec![partition(&[1, 2], &[1, 2]); 4]);
+    cluster.pass(1, &ALL);
+    let old = cluster.end_offset() - 1;
+    cluster.fence(2);
+    cluster.pass(2, &[1, 4]);
+    cluster.failover();
+    pass_stalled(cluster, 25, 3, old, &[1, 4]);
+    assert!(!cluster.has_plan());
+    let notes = cluster.status().notes;
+    assert!(notes[0].starts_with("healing waits, because broker 3 has sent no"), "{notes:?}");
+    pass_stalled(cluster, 10, 3, old, &[1, 4]);
+    for index in 0..4 {
+        assert_eq!(cluster.partition(index).adding_replicas, [4]);
+    }
+}
+
+#[test]
+fn a_shutdown_keeps_its_age_across_a_failover() {
+    for (age, stopped_for) in [(100, 495), (700, 0)] {
+        let cluster = &mut cluster(false);
+        cluster.dates_batches = true;
+        cluster.beat(1, |it| it.want_shut_down = true);
+        cluster.pass(1, &[2, 3, 4]);
+        assert!(cluster.beat(1, |it| it.want_shut_down = true).should_shut_down);
+        cluster.pass(age, &[2, 3, 4]);
+        cluster.failover();
+        if stopped_for > 0 {
+            cluster.pass(stopped_for, &[2, 3, 4]);
+            assert_eq!(conditions(cluster)[0], "stopped");
+            assert_eq!(findings(cluster), NONE);
+            cluster.pass(10, &[2, 3, 4]);
+        }
+        assert_eq!(health(cluster).down, [1]);
+    }
+}
+
+#[test]
+fn one_of_three_copies_is_counted_but_not_one_of_two() {
+    let cluster = &mut Cluster::new();
+    let states = [(&[1, 2, 3][..], &[1][..]), (&[1, 2, 3], &[1, 2]), (&[1, 2], &[1])];
+    cluster.create(1, states.map(|(replicas, isr)| partition(replicas, isr)).into());
+    assert_eq!(health(cluster).single_copy.unwrap().examples, ["t-0"]);
+    cluster.inherit(&[config("min.insync.replicas", "2")]);
+    assert_eq!(health(cluster).single_copy.unwrap().count, 0, "under-min-isr reports it");
+}
+
+#[test]
+fn a_minimum_that_only_the_brokers_files_can_have_is_unknown() {
+    let cluster = &mut Cluster::with(22, false, |_| {});
+    cluster.create(2, vec![partition(&[1, 2, 3], &[1, 2, 3])]);
+    create(cluster, assigned("replicated", &[(0, &[1, 2]), (1, &[2, 3])]));
+    create(cluster, assigned("alone", &[(0, &[1])]));
+    assert_eq!(health(cluster).unknown_min_isr, 2);
+    assert_eq!(quorate_controller::describe_metadata(cluster.latest()).unknown_min_isr, 2);
+    cluster.set(&edits(4, "", &["min.insync.replicas=2"]));
+    assert_eq!(health(cluster).unknown_min_isr, 0);
+}
+
+#[test]
+fn a_throttle_is_named_only_if_it_has_a_rate_and_lists_the_replica() {
+    let cluster = &mut cluster(false);
+    cluster.alter(0, &[1, 2]);
+    cluster.pass(61, &ALL);
+    let mut is_named = |kind, name, line| {
+        cluster.set(&edits(kind, name, &[line]));
+        health(cluster).alarms[0].message.contains("A replication throttle on topic t")
+    };
+    assert!(!is_named(2, "t", "follower.replication.throttled.replicas=0:3"));
+    assert!(is_named(4, "3", "follower.replication.throttled.rate=1000"));
+    assert!(!is_named(2, "t", "follower.replication.throttled.replicas=1:3,0:4"));
+    assert!(!is_named(2, "t", "leader.replication.throttled.replicas=*"));
+    assert!(is_named(4, "", "leader.replication.throttled.rate=1000"));
+}
+
+#[test]
+fn a_reassignment_to_an_unregistered_broker_is_a_finding() {
+    let cluster = &mut Cluster::new();
+    let mut moving = partition(&[1, 2, 4], &[1, 2]);
+    moving.adding_replicas = vec![4];
+    cluster.create(1, vec![moving]);
+    cluster.fence(4);
+    assert_eq!(findings(cluster), NONE);
+    let request =
+        quorate_wire::message::UnregisterBrokerRequest { broker_id: 4, ..Default::default() };
+    assert_eq!(cluster.call(&request).error_code, 0);
+    assert_eq!(findings(cluster), ["stalled-moves 4"]);
+}
+
+#[test]
+fn a_shared_address_is_only_information() {
+    let cluster = &mut Cluster::new();
+    let lines = health(cluster).information;
+    assert!(
+        lines[0].starts_with("brokers 1, 2, 3, ... advertise the same address, localhost:9092")
+    );
+    [2, 3, 4].into_iter().for_each(|id| cluster.fence(id));
+    assert_eq!(health(cluster).information, NONE);
+}
+
+#[test]
+fn a_refused_internal_topic_is_logged_once_a_minute() {
+    let cluster = &mut Cluster::new();
+    crate::logs::take();
+    for name in ["orders", "__consumer_offsets", "__consumer_offsets"] {
+        assert_ne!(create(cluster, topic(name, 50, 5)).error_code, 0);
+    }
+    let log = crate::logs::take();
+    assert!(log.lines().count() == 1 && log.contains("offsets.topic.replication.factor"), "{log}");
+}
