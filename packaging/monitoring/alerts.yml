@@ -71,7 +71,7 @@ groups:
           description: The list stops admitting peers 15 minutes after that time. Publish a new one.
           runbook: docs/operating/alerts.md#quoraterevocationlistexpired
       - alert: QuorateAlarm
-        expr: quorate_alarm{severity="alarm"} > 0 or quorate_alarm{code=~"missing-pool-member|no-fit-spare"} > 0
+        expr: quorate_alarm{severity="alarm"} > 0 or quorate_alarm{code=~"missing-pool-member|no-fit-spare|empty-log-vote"} > 0
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -82,7 +82,7 @@ groups:
         # Every finding of the active controller that no other rule covers.
         expr: >-
           max by (job, code, subject) (
-          quorate_finding{code!~"offline-partitions|under-min-isr|stalled-broker|isolated-leader|frequent-elections|fenced-broker|missing-pool-member|no-fit-spare"}
+          quorate_finding{code!~"offline-partitions|under-min-isr|stalled-broker|isolated-leader|frequent-elections|fenced-broker|missing-pool-member|no-fit-spare|empty-log-vote|stalled-disk|stalled-apply|low-disk-space|certificate-expiring"}
           and on (job, instance) quorate_controller_active == 1
           unless on (job, instance, code) quorate_alarm{severity="alarm"})
         for: 4m
@@ -158,12 +158,17 @@ groups:
           description: The node replaces the data by itself. Check its disk.
           runbook: docs/operating/alerts.md#quoratedamageddata
       - alert: QuorateFencedBrokers
-        expr: max by (job) (quorate_controller_fenced_brokers and quorate_controller_active == 1) > 0
+        # Releases up to 0.1.4 do not count the retired brokers.
+        expr: >-
+          max by (job) (
+          (quorate_controller_fenced_brokers - quorate_controller_retired_brokers
+          or quorate_controller_fenced_brokers)
+          and quorate_controller_active == 1) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} brokers of {{ $labels.job }} are fenced"
-          description: Start them. Unregister one only if it is gone for good and holds no replicas.
+          description: Start them. If one is gone for good, drain it, and then unregister it.
           runbook: docs/operating/alerts.md#quoratefencedbrokers
       - alert: QuorateFalseFencings
         expr: sum by (job) (increase(quorate_controller_false_fencings_total[1h])) >= 2

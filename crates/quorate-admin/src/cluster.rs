@@ -1,15 +1,20 @@
 //! An examination of what the quorum serves: the brokers, the topics and the voters' settings.
 
-use quorate_wire::message::{ApiKey, DescribeBrokersResponse, DescribedRejection};
+use quorate_wire::message::{
+    ApiKey, ClusterHealth, DescribeBrokersResponse, DescribeReplicaResponse, DescribedRejection,
+};
 
 use crate::connection::READ_TIMEOUT;
 use crate::error::printable;
-use crate::findings::{health, settings, sorted};
+use crate::findings::{brokers, health, settings, sorted};
 use crate::{
-    Admin, Connection, ErrorKind, Finding, FindingKind, QuorumDescription, Result, Survey,
+    Admin, Connection, ErrorKind, Finding, FindingKind, Inspection, QuorumDescription, Result,
+    Survey,
 };
 
-/// The result of [`Admin::examine_cluster`].
+const UNSUPPORTED: &str = "the leader is a Java controller or an older release";
+
+/// The evidence about the brokers, the topics and the settings.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ClusterReport {
@@ -19,9 +24,29 @@ pub struct ClusterReport {
     pub notes: Vec<String>,
     /// Facts that are no fault, likewise.
     pub information: Vec<String>,
+    /// Present if the partitions were checked in full.
+    pub counts: Option<ClusterCounts>,
     pub(crate) brokers: Option<DescribeBrokersResponse>,
     /// The finding about a leader that should have described the brokers, but has not.
     pub(crate) silence: Option<Finding>,
+    /// The reason why neither the brokers nor the partitions were checked.
+    omission: Option<String>,
+    /// Whether a node should know the partitions, but does not yet.
+    pub(crate) is_pending: bool,
+    /// Whether this is the report of a controller that gets no heartbeats.
+    pub(crate) is_standby: bool,
+}
+
+/// The size of a cluster whose partitions were checked.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct ClusterCounts {
+    /// The number of registered brokers.
+    pub brokers: i32,
+    /// The number of partitions.
+    pub partitions: i32,
+    /// The number of those that lack a copy, even if that is no finding yet.
+    pub under_replicated: i32,
 }
 
 impl Admin {
@@ -36,12 +61,8 @@ impl Admin {
         let mut report =
             ClusterReport { findings, notes: Vec::from_iter(note), ..Default::default() };
         let Some(leader) = leader else { return report };
-        let unsupported = "the leader is a Java controller or an older release";
-        let failure = match self.brokers_once(leader, READ_TIMEOUT).await {
-            Ok(view) => {
-                report.add(&view, |it| is_explained(survey, leader, &view, it));
-                report.brokers.insert(view).health.is_none().then(|| unsupported.to_owned())
-            }
+        match self.brokers_once(leader, READ_TIMEOUT).await {
+            Ok(view) => report.add_view(survey, leader, view),
             Err(error) if error.kind() == ErrorKind::Unsupported => {
                 let opened = Connection::open_with(&self.connector, &leader.endpoint, READ_TIMEOUT);
                 // A quorum that runs another state machine has neither brokers nor these settings.
@@ -51,59 +72,148 @@ impl Admin {
                 {
                     return ClusterReport::default();
                 }
-                Some(unsupported.to_owned())
+                report.note_unsupported();
             }
             Err(error) => {
-                let (id, reason) = (leader.partition.leader_id, error.message());
-                let cause = format!("leader {id} does not report on the brokers: {reason}");
+                let id = leader.partition.leader_id;
+                let cause =
+                    format!("leader {id} does not report on the brokers: {}", error.message());
                 let step = "It may be unable to commit, or to act as the controller. Read its log";
                 report.silence = Some(Finding::new(FindingKind::NotExamined, id, &cause, step));
-                Some(reason.to_owned())
+                report.omission = Some(error.message().to_owned());
             }
-        };
-        let health = report.brokers.as_ref().and_then(|it| it.health.as_ref());
-        if report.silence.is_none() && health.is_none_or(|it| it.under_replicated.is_none()) {
-            let also =
-                health.map_or("", |_| "stalled brokers, failed directories, missing copies and ");
-            report.notes.push(format!(
-                "{also}voters that keep dropping out were not checked: {unsupported}"
-            ));
         }
-        report.notes.extend(failure.map(|reason| {
-            printable(&format!("the brokers and partitions were not checked: {reason}"))
-        }));
         report
     }
 
-    /// Compares the voters' settings once, for pages that need no login. It shows no values.
+    /// Contacts all voters once, for a node's own page and metrics.
     ///
     /// # Errors
     /// A node has refused this client.
     #[doc(hidden)]
-    pub async fn public_differences(&self) -> Result<Vec<Finding>> {
+    pub async fn inspect(&self) -> Result<Inspection> {
         let (survey, leader) = Survey::run(&self.connector, &self.bootstrap, None).await;
-        if let Some(denial) = survey.denial() {
-            return Err(denial.clone());
+        match survey.denial() {
+            Some(denial) => Err(denial.clone()),
+            None => Ok(Inspection { survey, leader }),
         }
-        let lists = settings::voter_lists(&survey, leader.as_ref());
-        Ok(lists
-            .into_iter()
-            .chain(survey.compare_settings(leader.as_ref(), false).findings)
-            .collect())
     }
 }
 
 impl ClusterReport {
-    fn add(
+    /// Creates the report of a node's own controller, for pages that need no login. It leaves out
+    /// principals, addresses and the text of errors. `health` is absent while it may be outdated.
+    pub fn of_node(
+        view: &DescribeReplicaResponse,
+        health: Option<&ClusterHealth>,
+        brokers: usize,
+        is_active: bool,
+    ) -> ClusterReport {
+        let mut report = ClusterReport { is_standby: !is_active, ..ClusterReport::default() };
+        if !is_active {
+            let unknown = ["stalled, starting and rejected brokers", "plans of moves"];
+            report.notes = unknown.map(str::to_owned).into();
+        }
+        if let Some(health) = health {
+            let mut health = health.clone();
+            let is_voter = |id| view.voters.iter().any(|voter| voter.voter_id == id);
+            health.rejections.retain(|rejection| !is_voter(rejection.node_id));
+            health.rejections.iter_mut().for_each(|rejection| rejection.detail.clear());
+            report.add_findings(&health, brokers.try_into().unwrap_or(i32::MAX));
+        }
+        report.is_pending = report.counts.is_none();
+        report
+    }
+
+    /// Returns whether the leader cannot report on the partitions, so that a command should read
+    /// them from the metadata log.
+    pub fn needs_metadata(&self) -> bool {
+        self.omission.is_some() && self.silence.is_none()
+    }
+
+    /// Adds what the metadata alone shows about a cluster with this many brokers.
+    pub fn add_metadata(&mut self, mut health: ClusterHealth, brokers: usize) {
+        self.omission = None;
+        self.notes.push(format!(
+            "stalled, unstable and rejected brokers, and failed directories, were not checked: \
+             {UNSUPPORTED}"
+        ));
+        // Without any history, a restart looks like a failure, so fenced brokers are no finding.
+        let fenced = std::mem::take(&mut health.down);
+        if !fenced.is_empty() {
+            let subject = health::are(&fenced);
+            self.information.push(format!("{subject} fenced, after a failure or for a restart"));
+        }
+        self.add_remarks(&health, true);
+        health.stopped = fenced;
+        self.add_findings(&health, brokers.try_into().unwrap_or(i32::MAX));
+    }
+
+    /// Notes the reason why the metadata could not be read either.
+    pub fn add_metadata_failure(&mut self, reason: &str) {
+        self.omission = Some(format!("{UNSUPPORTED}, and the metadata cannot be read: {reason}"));
+    }
+
+    pub(crate) fn not_checked(&self) -> Vec<String> {
+        let omission = self.omission.as_ref().map(|reason| {
+            printable(&format!("the brokers and partitions were not checked: {reason}"))
+        });
+        self.notes.iter().cloned().chain(omission).collect()
+    }
+
+    fn add_view(
         &mut self,
-        view: &DescribeBrokersResponse,
-        is_explained: impl Fn(&DescribedRejection) -> bool,
+        survey: &Survey,
+        leader: &QuorumDescription,
+        view: DescribeBrokersResponse,
     ) {
-        let Some(mut health) = view.health.clone() else { return };
-        health.rejections.retain(|rejection| !is_explained(rejection));
-        self.findings = sorted([health::findings(&health), self.findings.clone()].concat());
-        let facts = health::facts(&health, view.brokers.iter().any(|broker| !broker.is_fenced));
-        self.information = facts.iter().map(|fact| printable(fact)).collect();
+        let (warnings, facts) = brokers::examine(&view);
+        self.information = facts;
+        match view.health.clone() {
+            Some(mut health) => {
+                health
+                    .rejections
+                    .retain(|rejection| !is_explained(survey, leader, &view, rejection));
+                if health.under_replicated.is_none() {
+                    self.notes.push(format!(
+                        "stalled brokers, failed directories, missing copies and voters that keep \
+                         dropping out were not checked: {UNSUPPORTED}"
+                    ));
+                }
+                self.add_findings(&health, view.broker_count);
+                self.add_remarks(&health, view.brokers.iter().any(|broker| !broker.is_fenced));
+            }
+            None => self.note_unsupported(),
+        }
+        self.findings.extend(warnings);
+        self.brokers = Some(view);
+    }
+
+    fn note_unsupported(&mut self) {
+        self.notes.push(format!("voters that keep dropping out were not checked: {UNSUPPORTED}"));
+        self.omission = Some(UNSUPPORTED.to_owned());
+    }
+
+    fn add_findings(&mut self, health: &ClusterHealth, brokers: i32) {
+        self.findings = sorted([health::findings(health), self.findings.clone()].concat());
+        self.counts = health.under_replicated.as_ref().map(|missing| ClusterCounts {
+            brokers,
+            partitions: health.partitions,
+            under_replicated: missing.count,
+        });
+    }
+
+    /// Adds the facts and the notes.
+    fn add_remarks(&mut self, health: &ClusterHealth, has_active_broker: bool) {
+        let facts = health::facts(health, has_active_broker);
+        self.information.extend(facts.iter().map(|fact| printable(fact)));
+        if health.unknown_min_isr > 0 {
+            self.notes.push(format!(
+                "the minimum ISR was not checked where only the brokers' files can have it \
+                 (partitions: {}); set min.insync.replicas on the topics, or as a cluster default",
+                health.unknown_min_isr
+            ));
+        }
     }
 }
 

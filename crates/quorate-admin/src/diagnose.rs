@@ -9,9 +9,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::connection::WRITE_TIMEOUT;
 use crate::error::printable;
-use crate::findings::brokers;
 use crate::{
-    Admin, ClusterReport, Connection, Finding, FindingKind, Progress, QuorumDescription, Survey,
+    Admin, ClusterReport, Connection, Evidence, Finding, FindingKind, Progress, QuorumDescription,
+    Survey, assess,
 };
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,15 +34,19 @@ pub struct Diagnosis {
     pub brokers: Option<Vec<DescribedBroker>>,
     /// Facts about the brokers and disks that are no fault, each on one line and safe to print.
     pub information: Vec<String>,
-    /// The numbers of brokers and partitions, if the leader has checked them in full.
-    #[doc(hidden)]
-    pub checked: Option<(i32, i32)>,
-    /// The number of those partitions that lack a copy, even if that is no finding yet.
-    #[doc(hidden)]
-    pub under_replicated: Option<i32>,
+    cluster: ClusterReport,
+    is_healthy: bool,
 }
 
 impl Diagnosis {
+    /// Returns the evidence behind the causes, to which a command can add that of further checks.
+    #[doc(hidden)]
+    pub fn evidence(&self) -> Evidence<'_> {
+        let mut evidence = Evidence::new(&self.survey, self.leader.as_ref());
+        evidence.cluster = self.cluster.clone();
+        evidence
+    }
+
     fn subjects(&self) -> Vec<(FindingKind, i32)> {
         self.causes.iter().map(|cause| (cause.kind, cause.node)).collect()
     }
@@ -57,7 +61,7 @@ impl Admin {
     pub async fn diagnose(&self) -> Diagnosis {
         let started = Instant::now();
         let mut latest = self.examine().await;
-        if latest.causes.is_empty() || latest.survey.is_refused() || self.timeout.is_zero() {
+        if latest.is_healthy || latest.survey.is_refused() || self.timeout.is_zero() {
             return latest;
         }
         (self.progress)(Progress::Waiting("checking whether the problem lasts"));
@@ -67,7 +71,7 @@ impl Admin {
             let previous = std::mem::replace(&mut latest, self.examine().await);
             late_rounds += usize::from(started.elapsed() >= self.timeout);
             let is_settled = late_rounds > 0 && previous.subjects() == latest.subjects();
-            if latest.causes.is_empty() || is_settled || late_rounds > EXTRA_ROUNDS {
+            if latest.is_healthy || is_settled || late_rounds > EXTRA_ROUNDS {
                 return latest;
             }
         }
@@ -111,34 +115,34 @@ impl Admin {
             )
         }));
         notes.sort();
-        let mut notes: Vec<_> = notes.iter().map(|note| printable(note)).collect();
-        let (mut causes, mut cluster) = (survey.causes(leader.as_ref()), ClusterReport::default());
+        let mut cluster = ClusterReport::default();
         // With two histories, the side that has a leader may be the mistake.
-        if causes.iter().all(|cause| cause.kind != FindingKind::TwoHistories) {
+        let of_quorum = survey.root_causes(leader.as_ref());
+        if of_quorum.iter().all(|cause| cause.kind != FindingKind::TwoHistories) {
             cluster = self.examine_cluster(&survey, leader.as_ref()).await;
         }
-        let (warnings, mut information) =
-            cluster.brokers.as_ref().map(brokers::examine).unwrap_or_default();
-        causes.extend(cluster.silence.filter(|_| causes.is_empty()));
-        causes.extend(cluster.findings.into_iter().chain(warnings));
-        causes.sort_by_key(|cause| std::cmp::Reverse(cause.severity()));
-        notes.extend(cluster.notes);
-        information.extend(cluster.information);
+        cluster.notes.splice(..0, notes.iter().map(|note| printable(note)));
         let views = survey.views().map(|(_, view)| view);
         let damaged = views.filter(|view| view.diagnostics().is_some_and(|it| it.has_found_damage));
-        information.extend(damaged.map(|view| {
+        cluster.information.extend(damaged.map(|view| {
             format!(
                 "node {} has found damaged data since it started. Its log names the file; check that \
                  disk. See docs/operating/disks.md",
                 view.node_id
             )
         }));
-        let counts = cluster.brokers.as_ref().and_then(|view| {
-            let health = view.health.as_ref()?;
-            Some(((view.broker_count, health.partitions), health.under_replicated.as_ref()?.count))
-        });
-        let (checked, under_replicated) = counts.unzip();
-        let brokers = cluster.brokers.map(|view| view.brokers);
-        Diagnosis { causes, survey, leader, notes, brokers, information, checked, under_replicated }
+        let mut evidence = Evidence::new(&survey, leader.as_ref());
+        evidence.cluster = cluster.clone();
+        let assessment = assess(&evidence);
+        Diagnosis {
+            causes: assessment.causes,
+            notes: assessment.not_checked,
+            is_healthy: assessment.verdict.is_healthy(),
+            brokers: cluster.brokers.take().map(|view| view.brokers),
+            information: cluster.information.clone(),
+            survey,
+            leader,
+            cluster,
+        }
     }
 }

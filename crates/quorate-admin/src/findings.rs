@@ -9,13 +9,16 @@ mod configs;
 pub(crate) mod health;
 mod links;
 mod plans;
+#[cfg(test)]
+mod reference;
 mod registrations;
+pub(crate) mod resources;
 pub(crate) mod settings;
 #[cfg(test)]
 mod tests;
 
-use quorate_core::alarms::Alarm;
 pub use quorate_core::alarms::AlarmKind as FindingKind;
+use quorate_core::alarms::{Alarm, kinds};
 use quorate_core::wording::term;
 use quorate_wire::Uuid;
 use quorate_wire::message::{DescribeReplicaResponse, DescribedAlarm, DescribedVoter};
@@ -23,12 +26,10 @@ use quorate_wire::message::{DescribeReplicaResponse, DescribedAlarm, DescribedVo
 pub use self::brokers::format_age;
 pub use self::causes::diagnose_node;
 pub(crate) use self::clusters::shares_a_voter;
-#[doc(hidden)]
-pub use self::health::public_cluster_findings;
 use self::links::Links;
 pub use self::registrations::Upgrades;
 use crate::error::printable;
-use crate::{Endpoint, QuorumDescription, Survey};
+use crate::{Endpoint, Evidence, QuorumDescription, Survey, assess};
 
 /// The age at which an unfinished write counts as stalled. With the default timeouts, a leader has
 /// resigned by then.
@@ -62,16 +63,9 @@ pub enum Severity {
 impl Finding {
     /// Returns the urgency.
     pub fn severity(&self) -> Severity {
-        use FindingKind::*;
-        match self.kind {
-            EmptyLogVote | NeverCampaigns | UnderRepair | VoterDown | NotExamined
-            | StaleRegistration | RemovedVoter | InvalidConfig | FalseFencing | WeakSecurity
-            | VoterListsDiffer | SettingsDiffer | StalledMoves | FencedBroker | RevocationList
-            | SuspendedRetention | MissingPoolMember | NoFitSpare | LaggingVoter
-            | FailedDirectory | UnderReplicated | ReplacedLeader | FrequentElections => {
-                Severity::Warning
-            }
-            _ => Severity::Alarm,
+        match self.kind.properties().severity {
+            kinds::Severity::Warning => Severity::Warning,
+            kinds::Severity::Alarm => Severity::Alarm,
         }
     }
 
@@ -121,10 +115,15 @@ impl Survey {
     /// Diagnoses the quorum. Returns at most one finding per kind and node, the most serious first.
     ///
     /// A minority of stopped or lagging voters is no finding, nor is a node that only this client
-    /// cannot reach, a weak security setting, or a problem with a revocation list or a spare;
-    /// [`Survey::causes`] reports these. Kafka nodes report no alarms, so stuck voters and copies go
-    /// unnoticed under a Kafka leader.
+    /// cannot reach, a weak security setting, low disk space, or a problem with a certificate, a
+    /// revocation list or a spare; [`Survey::causes`] reports these. Kafka nodes report no alarms,
+    /// so stuck voters and copies go unnoticed under a Kafka leader.
     pub fn findings(&self, leader: Option<&QuorumDescription>) -> Vec<Finding> {
+        assess(&Evidence::new(self, leader)).findings
+    }
+
+    /// Returns the faults of the quorum, including those that follow from others.
+    pub(crate) fn symptoms(&self, leader: Option<&QuorumDescription>) -> Vec<Finding> {
         let links = Links::new(self, leader);
         let mut findings = self.faults(&links);
         for (node, reason) in &self.refusing {
@@ -138,17 +137,6 @@ impl Survey {
             let symptoms = [FindingKind::ReplacedDirectory, FindingKind::ConflictingLeader];
             findings.retain(|it| !symptoms.contains(&it.kind));
         }
-        findings.retain(|it| {
-            !matches!(
-                it.kind,
-                FindingKind::VoterDown
-                    | FindingKind::LaggingVoter
-                    | FindingKind::WeakSecurity
-                    | FindingKind::RevocationList
-                    | FindingKind::MissingPoolMember
-                    | FindingKind::NoFitSpare
-            )
-        });
         sorted(findings)
     }
 
@@ -183,21 +171,14 @@ impl Survey {
         self.views().any(|(_, view)| is_voter(view, voter))
     }
 
-    /// Returns the voters that may be fetching but could not help the quorum survive a failure.
-    pub(crate) fn impaired_voters(&self, leader: &QuorumDescription) -> Vec<i32> {
-        use FindingKind::{
-            ChangedVoterList, IntegrityFault, LaggingVoter, StuckVoter, UnderRepair,
-        };
+    /// Returns the views of the nodes that run on the directories of the leader's voters.
+    pub(crate) fn voter_views(
+        &self,
+        leader: &QuorumDescription,
+    ) -> impl Iterator<Item = &DescribeReplicaResponse> + use<'_> {
         let voters = voters_of(leader);
-        let views = self.views().filter(|(_, view)| voters.iter().any(|v| is_voter(view, v)));
-        let findings = views.flat_map(|(_, view)| reported(view));
-        let impaired = findings.filter(|f| {
-            matches!(
-                f.kind,
-                ChangedVoterList | IntegrityFault | LaggingVoter | StuckVoter | UnderRepair
-            )
-        });
-        impaired.map(|finding| finding.node).collect()
+        let views = self.views().map(|(_, view)| view);
+        views.filter(move |view| voters.iter().any(|voter| is_voter(view, voter)))
     }
 
     /// Returns the voters that may have stopped since their last Fetch: those that have not
@@ -238,6 +219,16 @@ impl Survey {
 }
 
 type View<'a> = (&'a Endpoint, &'a DescribeReplicaResponse);
+
+/// Returns the voters that may be fetching but could not help the quorum survive a failure.
+pub(crate) fn impaired_voters<'a>(
+    views: impl Iterator<Item = &'a DescribeReplicaResponse>,
+) -> Vec<i32> {
+    let findings = views.flat_map(reported);
+    let impaired =
+        findings.filter(|finding| finding.kind.properties().voter == kinds::Voter::Impaired);
+    impaired.map(|finding| finding.node).collect()
+}
 
 /// Returns the alarms that a node reports.
 fn reported(view: &DescribeReplicaResponse) -> Vec<Finding> {

@@ -20,6 +20,7 @@
 
 mod addresses;
 mod admin;
+mod assessment;
 mod blocking;
 mod brokers;
 mod change;
@@ -49,17 +50,17 @@ mod voters;
 mod watch;
 
 pub use admin::{Admin, Progress};
+#[doc(hidden)]
+pub use assessment::{Assessment, Evidence, Inspection, Verdict, assess};
 pub use blocking::{BlockingConnection, block_on};
 pub use brokers::{BrokerList, Demotion, Promotion};
 pub use change::{Proposal, VoterChange, VoterPlan};
 #[doc(hidden)]
-pub use cluster::ClusterReport;
+pub use cluster::{ClusterCounts, ClusterReport};
 pub use connection::{Connection, send};
 pub use controller::ControllerResponse;
 pub use diagnose::Diagnosis;
 pub use error::{Error, ErrorKind, Result};
-#[doc(hidden)]
-pub use findings::public_cluster_findings;
 pub use findings::{Finding, FindingKind, Severity, Upgrades, diagnose_node, format_age};
 pub use quorate_core::Endpoint;
 pub use quorate_network::Connector;

@@ -1,4 +1,5 @@
-//! The sizes of replicas and disks, which only the brokers know. This is not a stable API.
+//! Requests to brokers, above all for the sizes of replicas and disks, which only they know. This is
+//! not a stable API.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,11 +7,12 @@ use std::time::Duration;
 use quorate_core::message::ErrorCode;
 use quorate_wire::message::{
     AlterReplicaLogDir, AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse,
-    DescribableLogDirTopic, DescribeClusterRequest, DescribeLogDirsRequest,
-    DescribeLogDirsResponse,
+    DescribableLogDirTopic, DescribeClusterRequest, DescribeConfigsRequest,
+    DescribeConfigsResource, DescribeLogDirsRequest, DescribeLogDirsResponse,
 };
+use tokio::task::JoinSet;
 
-use crate::connection::send_with;
+use crate::connection::{READ_TIMEOUT, send_with};
 use crate::log_ends::Name;
 use crate::{Connection, Connector, Endpoint, Error, ErrorKind, Result};
 
@@ -64,6 +66,70 @@ pub async fn controllers(connector: &Connector, brokers: &[Endpoint]) -> Result<
         }
     }
     result
+}
+
+/// Tries all these addresses at once. Fails with the first error if no node responds at any.
+pub async fn reach_any(connector: &Connector, endpoints: &[Endpoint]) -> Result<()> {
+    let mut attempts = JoinSet::new();
+    for endpoint in endpoints.iter().take(crate::survey::MAX_NODES).cloned() {
+        let connector = connector.clone();
+        attempts.spawn(async move {
+            Connection::open_with(&connector, &endpoint, 2 * READ_TIMEOUT).await.map(drop)
+        });
+    }
+    let mut failure = None;
+    while let Some(Ok(result)) = attempts.join_next().await {
+        match result {
+            Err(error) if error.kind() == ErrorKind::Unreachable && !error.may_be_running() => {
+                failure.get_or_insert(error);
+            }
+            _ => return Ok(()),
+        }
+    }
+    failure.map_or(Ok(()), Err)
+}
+
+/// Asks all these brokers at once for their `min.insync.replicas`. It needs DESCRIBE_CONFIGS on the
+/// cluster. A broker that has a dynamic value returns `None`, because that hides the one in its file.
+pub async fn static_min_isrs(
+    connector: &Connector,
+    brokers: &[(i32, Endpoint)],
+) -> Vec<(i32, Result<Option<usize>>)> {
+    let mut results = Vec::new();
+    for chunk in brokers.chunks(crate::survey::MAX_NODES) {
+        let mut requests = JoinSet::new();
+        for (id, endpoint) in chunk.iter().cloned() {
+            let connector = connector.clone();
+            requests.spawn(async move { (id, static_min_isr(&connector, id, &endpoint).await) });
+        }
+        results.extend(requests.join_all().await);
+    }
+    results.sort_by_key(|(id, _)| *id);
+    results
+}
+
+async fn static_min_isr(connector: &Connector, id: i32, at: &Endpoint) -> Result<Option<usize>> {
+    const KEY: &str = "min.insync.replicas";
+    const BROKER_RESOURCE: i8 = 4;
+    /// The sources `STATIC_BROKER_CONFIG` and `DEFAULT_CONFIG`.
+    const STATIC_SOURCES: [i8; 2] = [4, 5];
+    let resources = vec![DescribeConfigsResource {
+        resource_type: BROKER_RESOURCE,
+        resource_name: id.to_string(),
+        configuration_keys: Some(vec![KEY.to_owned()]),
+        ..Default::default()
+    }];
+    let request = DescribeConfigsRequest { resources, ..Default::default() };
+    let response = send_with(connector, at, &request, TIMEOUT / 6).await?;
+    let missing = || ErrorKind::Protocol.error(format!("{at} has not reported {KEY}"));
+    let result = response.results.first().ok_or_else(missing)?;
+    check(at, result.error_code)?;
+    let config = result.configs.iter().find(|config| config.name == KEY).ok_or_else(missing)?;
+    if !STATIC_SOURCES.contains(&config.config_source) {
+        return Ok(None);
+    }
+    let value = config.value.as_deref().and_then(|text| text.trim().parse().ok());
+    value.map(Some).ok_or_else(missing)
 }
 
 /// Connects to a broker, and checks that it belongs to this cluster.

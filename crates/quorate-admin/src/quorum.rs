@@ -10,12 +10,11 @@ use quorate_wire::message::{
 use tokio::time::{Instant, sleep};
 
 use crate::connection::READ_TIMEOUT;
+use crate::findings::impaired_voters;
 use crate::findings::settings::failure_limit;
+use crate::voters::MAX_SILENCE;
 use crate::{Connection, Endpoint, Error, ErrorKind, Result, Survey, Voters};
 
-/// A replica that has not fetched for longer is down. Live replicas fetch twice a second, and
-/// Kafka's leader resigns after three seconds without a majority.
-const MAX_SILENCE_MS: i64 = 3000;
 /// A leader holds a Fetch for up to 500 ms. Kafka counts it again at the end, even if the voter has
 /// stopped meanwhile.
 const MAX_FETCH_WAIT: Duration = Duration::from_millis(600);
@@ -54,13 +53,15 @@ impl QuorumDescription {
     /// If [`Admin`](crate::Admin) found a voter stuck or under repair, it does not count as live.
     pub fn voters(&self) -> Voters {
         let voters = self.partition.current_voters.iter();
-        let counts = |v: &ReplicaState| self.is_live(v) && !self.impaired.contains(&v.replica_id);
-        Voters(voters.map(|voter| (voter.replica_id, counts(voter))).collect(), self.failure_limit)
+        let fetching = voters.map(|voter| (voter.replica_id, self.is_live(voter)));
+        let mut voters = Voters(fetching.collect(), None);
+        voters.discount(&self.impaired, self.failure_limit);
+        voters
     }
 
     /// Takes into account what the voters themselves report.
     pub(crate) fn assess(&mut self, survey: &Survey) {
-        self.impaired = survey.impaired_voters(self);
+        self.impaired = impaired_voters(survey.voter_views(self));
         self.failure_limit = failure_limit(survey, self);
     }
 
@@ -99,7 +100,8 @@ impl QuorumDescription {
 
     /// Returns whether a replica has fetched in the last three seconds.
     pub fn is_live(&self, replica: &ReplicaState) -> bool {
-        replica.last_fetch_timestamp >= 0 && self.silence_ms(replica) <= MAX_SILENCE_MS
+        let silence = Duration::from_millis(self.silence_ms(replica).unsigned_abs());
+        replica.last_fetch_timestamp >= 0 && silence <= MAX_SILENCE
     }
 
     /// Returns whether a node has sent a new Fetch within the time `watched`.

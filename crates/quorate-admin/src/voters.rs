@@ -2,6 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
+
+/// A replica that has not fetched for longer is down. Live replicas fetch twice a second, and
+/// Kafka's leader resigns after three seconds without a majority.
+pub(crate) const MAX_SILENCE: Duration = Duration::from_secs(3);
 
 /// A set of voter ids, each live or down. `Display` writes the ids as `1, 2, 3`.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
@@ -12,6 +17,21 @@ pub struct Voters(
 );
 
 impl Voters {
+    /// Creates a set from each voter's id and the time since its last Fetch, if it has sent one.
+    #[doc(hidden)]
+    pub fn from_fetches(fetches: impl IntoIterator<Item = (i32, Option<Duration>)>) -> Voters {
+        let is_live = |silence: Option<Duration>| silence.is_some_and(|age| age <= MAX_SILENCE);
+        Voters(fetches.into_iter().map(|(id, silence)| (id, is_live(silence))).collect(), None)
+    }
+
+    /// Counts these voters as down, and applies a limit to the tolerated failures.
+    pub(crate) fn discount(&mut self, impaired: &[i32], limit: Option<usize>) {
+        for id in impaired {
+            self.0.entry(*id).and_modify(|is_live| *is_live = false);
+        }
+        self.1 = self.1.into_iter().chain(limit).min();
+    }
+
     /// Returns the set with this voter added or replaced.
     #[must_use]
     pub fn with(&self, id: i32, is_live: bool) -> Voters {

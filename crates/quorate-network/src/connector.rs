@@ -41,6 +41,15 @@ impl Connector {
         Vec::new()
     }
 
+    /// The time until a certificate expires, if its renewal is overdue.
+    #[doc(hidden)]
+    pub fn certificate_time_left(&self) -> Option<std::time::Duration> {
+        #[cfg(feature = "security")]
+        return crate::Expiry::most_urgent(&self.expiries(), std::time::SystemTime::now());
+        #[cfg(not(feature = "security"))]
+        None
+    }
+
     /// Replaces the resolver of a [`Client`](crate::Client).
     #[doc(hidden)]
     #[must_use]

@@ -1,6 +1,7 @@
 //! A record of which peers a node reaches, and which of them reach it. It serves only diagnosis.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -13,9 +14,11 @@ use crate::peers::MAX_PEERS;
 
 /// A replica stops contacting a peer when its role changes, so old results are forgotten.
 const LIFETIME: Duration = Duration::from_secs(10);
-/// How often a peer's request must follow a failure. A restart of the peer causes that once, or
-/// twice if an attempt was in flight.
+/// How often a request from one run of a peer must follow a failure. A restart of the peer causes
+/// that once, if an attempt was in flight.
 const ONE_WAY_CROSSINGS: u32 = 3;
+/// The number of a peer's connections that are remembered. It needs about two at a time.
+const MAX_CONNECTIONS: usize = 8;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Links(Arc<Mutex<BTreeMap<NodeId, Link>>>);
@@ -27,7 +30,9 @@ struct Link {
     /// The latest failure, and the time of the first one since the last success.
     failure: Option<(Failure, Instant)>,
     heard: Option<Instant>,
-    /// The number of failures that were followed by a request from the peer.
+    /// The sources of the peer's latest connections, oldest first. Absent if not known.
+    connections: Vec<Option<SocketAddr>>,
+    /// The number of failures that were followed by a request from the same run of the peer.
     crossings: u32,
 }
 
@@ -46,6 +51,7 @@ impl Links {
             attempted: now,
             failure: None,
             heard: None,
+            connections: Vec::new(),
             crossings: 0,
         });
         let since = link.failure.as_ref().map_or(now, |(_, since)| *since);
@@ -56,7 +62,7 @@ impl Links {
     }
 
     /// Records a request. Senders that this node does not contact, such as brokers, are ignored.
-    pub(crate) fn on_request(&self, request: &Request) {
+    pub(crate) fn on_request(&self, source: Option<SocketAddr>, request: &Request) {
         let sender = match request {
             Request::Vote(request) => request.replica.id,
             Request::Fetch(request) => request.replica.id,
@@ -65,16 +71,25 @@ impl Links {
             _ => return,
         };
         if sender.is_replica() {
-            self.heard_from(sender);
+            self.heard_from(sender, source);
         }
     }
 
-    fn heard_from(&self, peer: NodeId) {
-        if let Some(link) = self.lock().get_mut(&peer) {
-            let is_crossing = link.failure.is_some() && link.heard < Some(link.attempted);
-            link.crossings = link.crossings.saturating_add(is_crossing.into());
-            link.heard = Some(Instant::now());
+    fn heard_from(&self, peer: NodeId, source: Option<SocketAddr>) {
+        let mut links = self.lock();
+        let Some(link) = links.get_mut(&peer) else { return };
+        if !link.connections.contains(&source) {
+            // The peer may have restarted, which explains all earlier failures.
+            link.crossings = 0;
+            if link.connections.len() == MAX_CONNECTIONS {
+                link.connections.remove(0);
+            }
+            link.connections.push(source);
+        } else if link.failure.is_some() && link.heard < Some(link.attempted) {
+            // This connection was in use before the failure too, so the peer ran throughout.
+            link.crossings = link.crossings.saturating_add(1);
         }
+        link.heard = Some(Instant::now());
     }
 
     pub(crate) fn describe(&self) -> Vec<DescribedLink> {
@@ -132,12 +147,18 @@ mod tests {
             links.record(peer, &endpoint, Some(Failure::new(Unreachable::Refused, "refused")));
         };
         let is_one_way = || links.describe()[0].is_one_way;
-        (0..5).for_each(|_| fail());
-        (0..5).for_each(|_| links.heard_from(peer));
-        assert!(!is_one_way(), "the peer has restarted");
-        for _ in 0..100 {
+        let hear = |port| links.heard_from(peer, Some(SocketAddr::from(([127, 0, 0, 1], port))));
+        for run in 0..20 {
+            (0..5).for_each(|_| fail());
+            (0..5).for_each(|_| hear(run));
+            // An attempt that was in flight fails after the restart.
             fail();
-            links.heard_from(peer);
+            hear(run);
+            assert!(!is_one_way(), "the peer has only restarted, {run} times");
+        }
+        for turn in 0..100 {
+            fail();
+            hear(100 + turn % 2);
         }
         assert!(is_one_way());
         links.record(peer, &endpoint, None);

@@ -228,7 +228,13 @@ impl Peers {
 
     /// Notes an incoming request, so that [`Peers::links`] can tell which peers reach this node.
     pub fn on_request(&self, request: &Request) {
-        self.shared.links.on_request(request);
+        self.shared.links.on_request(None, request);
+    }
+
+    /// Like [`Peers::on_request`]. The source of the connection tells a peer's restarts apart.
+    #[doc(hidden)]
+    pub fn on_request_from(&self, source: std::net::SocketAddr, request: &Request) {
+        self.shared.links.on_request(Some(source), request);
     }
 
     /// Opens and closes one new connection to each of these nodes, and describes the results. The

@@ -211,8 +211,8 @@ impl DriverThread {
     }
 
     fn on_request(&mut self, incoming: Incoming) {
-        let Incoming { via, request, reply, .. } = incoming;
-        self.peers.on_request(&request);
+        let Incoming { via, peer, request, reply } = incoming;
+        self.peers.on_request_from(peer, &request);
         self.driver.on_request(self.clock.now(), via, request, reply);
     }
 
@@ -265,6 +265,7 @@ impl DriverThread {
         crate::security::add_alarm(&mut diagnostics, description.key.id, &self.peers);
         let apply = self.apply_state(now);
         apply.add_alarms(&mut diagnostics, description.key.id);
+        self.security.add_resources(&mut diagnostics, self.driver.storage_health().free_bytes);
         NodeStatistics {
             view: describe_replica(&description, diagnostics.pop(), &self.context.borrow()),
             raft: self.driver.statistics(now),
@@ -392,6 +393,7 @@ impl DriverThread {
         let apply = describes.then(|| self.apply_state(self.clock.now()));
         let reports_damage = describes
             && (self.was_damaged_at_start || self.driver.storage_health().damage_found > 0);
+        let free_bytes = if describes { self.driver.storage_health().free_bytes } else { None };
         let mut requests = std::mem::take(&mut self.driver.actions().requests);
         for (to, id, request) in requests.drain(..) {
             self.peers.send_or_offer(&to, id, request, self.driver.uses_stream(to.id, id));
@@ -403,6 +405,7 @@ impl DriverThread {
             if let (Response::DescribeReplica(view), Some(apply)) = (&response, &apply) {
                 crate::security::add_alarm(&mut records, view.key.id, &self.peers);
                 self.security.describe(&mut records, view.key.id);
+                self.security.add_resources(&mut records, free_bytes);
                 apply.add_alarms(&mut records, view.key.id);
                 if reports_damage {
                     records.iter_mut().for_each(quorate_rpc::diagnostics::add_damage);

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate_admin::{Finding, FindingKind, Severity};
+use quorate_core::alarms::kinds;
 
 use crate::NodeStatistics;
 
@@ -70,7 +71,8 @@ impl Readiness {
         if node.is_stopping {
             return Some(reason("stopping", "this node is shutting down"));
         }
-        let own = findings.iter().find(|it| it.node == node.view.node_id && disables(it.kind));
+        let mut own = findings.iter().filter(|finding| finding.node == node.view.node_id);
+        let own = own.find(|finding| finding.kind.properties().node == kinds::Node::NotReady);
         if node.raft.is_retired {
             let message = "this node's quorum has been replaced by a recovery; stop it, and keep its \
                            directories";
@@ -172,19 +174,4 @@ impl Readiness {
             self.unapplied.get_or_insert((committed, now));
         }
     }
-}
-
-/// Whether a node with this finding is of no use to its quorum, even if it has all records.
-fn disables(kind: FindingKind) -> bool {
-    use FindingKind::*;
-    matches!(
-        kind,
-        IntegrityFault
-            | ChangedVoterList
-            | UnderRepair
-            | StalledDisk
-            | ReplacedDirectory
-            | MetadataError
-            | StateDiverged
-    )
 }

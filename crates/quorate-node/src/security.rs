@@ -48,6 +48,14 @@ impl Security {
         }
     }
 
+    /// Adds the free disk space and the state of the certificates, which need no login.
+    pub(crate) fn add_resources(&self, encoded: &mut [Bytes], free_bytes: Option<u64>) {
+        let [encoded] = encoded else { return };
+        let inbound = self.listeners.values().filter_map(ListenerSecurity::certificate_time_left);
+        let time_left = inbound.chain(self.connector.certificate_time_left()).min();
+        diagnostics::add_resources(encoded, free_bytes, time_left);
+    }
+
     fn revocation_alarm(&self, node: NodeId) -> Option<String> {
         let inbound = self.listeners.values().flat_map(ListenerSecurity::revocation_problems);
         let mut problems = Vec::from_iter(inbound.chain(self.connector.revocation_problems()));

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
+use quorate_admin::{Evidence, Voters};
 use quorate_core::{Instant, ListenerName, Offset};
 use quorate_driver::Histogram;
 use quorate_driver::damage::StorageHealth;
@@ -44,6 +45,23 @@ pub struct NodeStatistics {
     pub outbound: Traffic,
     /// The traffic of each listener.
     pub inbound: Vec<(ListenerName, Traffic)>,
+}
+
+impl NodeStatistics {
+    /// Returns what this node knows about its quorum by itself.
+    #[doc(hidden)]
+    pub fn evidence<'a>(&self) -> Evidence<'a> {
+        let mut evidence = Evidence::of_node(&self.view);
+        if let Some(quorum) = &self.raft.quorum {
+            let fetches = quorum.voters.iter().map(|voter| {
+                // With a short fetch timeout, the leader gives up on a voter sooner than a tool does.
+                let is_silent = self.raft.silent_voters.contains(&voter.key.id);
+                (voter.key.id.0, if is_silent { None } else { voter.last_fetch })
+            });
+            evidence.voters = Some(Voters::from_fetches(fetches));
+        }
+        evidence
+    }
 }
 
 /// The measurements of a node's threads. Each has one writer.

@@ -5,10 +5,10 @@ pub mod risks;
 
 use std::collections::BTreeMap;
 
-use quorate_admin::join_ids;
 use quorate_metadata::{BROKER_RESOURCE, Metadata, TOPIC_RESOURCE};
 use quorate_server::balance::planner::{BrokerState, Layout};
-use quorate_server::balance::{RATE, THROTTLED, layout};
+use quorate_server::balance::{RATE, THROTTLED, hold, layout};
+use quorate_server::format_registered;
 
 use crate::ErrorKind::Invalid;
 use crate::Result;
@@ -50,12 +50,25 @@ impl<'a> Task<'a> {
         metadata: &Metadata,
         in_file: Option<usize>,
     ) -> Result<(Layout, Vec<String>)> {
+        self.layout_holding(metadata, in_file, &[])
+    }
+
+    /// Like [`Task::layout`]. The `unfit` brokers neither gain nor lose replicas, which the warnings
+    /// do not mention.
+    #[doc(hidden)]
+    pub fn layout_holding(
+        self,
+        metadata: &Metadata,
+        in_file: Option<usize>,
+        unfit: &[i32],
+    ) -> Result<(Layout, Vec<String>)> {
         let mut layout = layout(metadata, self.drained());
+        hold(&mut layout, unfit);
         layout.repair_only = !matches!(self, Task::Rebalance);
         if let Some(id) =
             self.drained().iter().find(|id| layout.brokers.iter().all(|it| it.id != **id))
         {
-            let known = join_ids(layout.brokers.iter().map(|it| it.id));
+            let known = format_registered(metadata);
             return Err(Invalid
                 .error(format!("broker {id} is not registered, and has no replicas"))
                 .next(format!("the brokers are: {known}")));
@@ -90,7 +103,7 @@ impl<'a> Task<'a> {
                 && let Some(broker) = held.find(|broker| it.replicas.contains(&broker.id))
             {
                 return Err(Invalid
-                    .error(format!("{} would lose a working replica, and keep that on the fenced or cordoned broker {}", name(), broker.id))
+                    .error(format!("{} would lose a working replica, and keep that on the fenced, cordoned or impaired broker {}", name(), broker.id))
                     .next("start, uncordon or drain that broker first"));
             }
             let mut is_known = true;
@@ -119,7 +132,10 @@ impl<'a> Task<'a> {
                     .next(format!("first run `kafka-configs.sh --alter --topic {topic} --add-config min.insync.replicas={factor}`, and likewise for any others. If a reconciler such as Strimzi's topic operator manages the topics, change its resources instead")));
         }
 
-        let held = layout.brokers.iter().filter(|it| it.state == BrokerState::Held);
+        let held = layout
+            .brokers
+            .iter()
+            .filter(|broker| broker.state == BrokerState::Held && !unfit.contains(&broker.id));
         let having = |kind, key| {
             let is_set = |name: &&str| {
                 !name.is_empty()

@@ -2,6 +2,8 @@
 //!
 //! The driver encodes the field and passes it beside the response, like the records of a Fetch.
 
+use std::time::Duration;
+
 use bytes::{Bytes, BytesMut};
 use quorate_core::alarms::{Alarm, AlarmKind};
 use quorate_core::{Epoch, NodeId};
@@ -39,6 +41,16 @@ pub fn add_pool(encoded: &mut Bytes, pool: DescribedPool) {
 #[doc(hidden)]
 pub fn add_damage(encoded: &mut Bytes) {
     amend(encoded, |diagnostics| diagnostics.has_found_damage = true);
+}
+
+/// Adds the node's free disk space, and the time left for a certificate that is due for renewal.
+#[doc(hidden)]
+pub fn add_resources(encoded: &mut Bytes, free_bytes: Option<u64>, certificate: Option<Duration>) {
+    let saturate = |number: u128| i64::try_from(number).unwrap_or(i64::MAX);
+    amend(encoded, |diagnostics| {
+        diagnostics.free_bytes = free_bytes.map_or(-1, |bytes| saturate(bytes.into()));
+        diagnostics.certificate_left_ms = certificate.map_or(-1, |left| saturate(left.as_millis()));
+    });
 }
 
 fn amend(encoded: &mut Bytes, change: impl FnOnce(&mut ReplicaDiagnostics)) {

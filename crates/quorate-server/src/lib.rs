@@ -45,7 +45,8 @@ pub use quorate_controller::Loggers;
 pub use quorate_controller::Statistics;
 #[doc(hidden)]
 pub use quorate_controller::{
-    OutdatedConfig, balance, has_only_kafka_3, is_replica_lost, outdated_configs, units,
+    Condition, OutdatedConfig, Permission, balance, describe_metadata, format_registered,
+    has_only_kafka_3, is_replica_lost, outdated_configs, units,
 };
 pub use quorate_network::Connector;
 pub use server::Server;

@@ -80,7 +80,7 @@ impl Brokers {
             if self.broker_config.is_some() { self.connector()? } else { default.clone() };
         let found = block_on(log_dirs::controllers(&connector, &self.endpoints()?));
         self.working = Some(connector);
-        found.map_err(|error| {
+        let controllers = found.map_err(|error| {
             Failure::new(format!(
                 "cannot find the controllers through a broker: {}",
                 error.message()
@@ -89,7 +89,19 @@ impl Brokers {
                 "check --bootstrap-server, and the settings in --broker-config or --command-config",
             )
             .next("if the brokers are down or the quorum has no leader, use --bootstrap-controller")
-        })
+        })?;
+        // The broker has just reached the leader, so no waiting would help this command.
+        block_on(log_dirs::reach_any(default, &controllers)).map_err(|error| {
+            let addresses = Vec::from_iter(controllers.iter().map(Endpoint::to_string));
+            Failure::new(format!(
+                "a broker has named the controllers at {}, but none can be reached from here: {}",
+                addresses.join(", ").escape_debug(),
+                error.message()
+            ))
+            .next("run the command where the controllers can be reached, such as on a broker's host or in its container")
+            .next("if their ports are published at other addresses, pass those with --bootstrap-controller")
+        })?;
+        Ok(controllers)
     }
 }
 
@@ -134,6 +146,8 @@ pub(crate) struct Target {
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Prefer {
     Brokers,
+    /// Like `Brokers`, for commands that also ask the brokers if the controllers are given.
+    CommandLine,
     /// For commands that use both, and that check that they are one cluster.
     Defaults,
 }

@@ -3,7 +3,9 @@
 //! Each case runs in namespaces in which only its own addresses can be reached and
 //! only `localhost` resolves.
 
+mod agreement;
 mod brokers;
+mod disagreements;
 mod logs;
 mod network;
 mod nodes;
@@ -51,6 +53,11 @@ pub(crate) const CASES: &[Confined] = &[
     ("brokers", brokers::early_fencings),
     ("broker-faults", brokers::faults),
     ("settings", settings::differ),
+    ("restarting-voter", disagreements::restarting_voter),
+    ("longer-list", disagreements::longer_list),
+    ("one-of-five", disagreements::one_of_five),
+    ("lists-block-election", disagreements::lists_block_election),
+    ("low-disk-space", nodes::low_disk_space),
     ("super-users", security::denied_fake_broker),
     (DENIED_BROKER, security::denied_broker),
     (JAVA, nodes::with_java),

@@ -1,10 +1,12 @@
 //! `cargo xtask half-dead`: voters and real brokers that are neither healthy nor dead.
 //!
 //! `table` checks that every fault that clients or ISRs show is reported. `failover` checks that
-//! the controller fails over from an impaired broker, and from no healthy one.
+//! the controller fails over from an impaired broker, and from no healthy one. `stops` stops a
+//! broker while another one is stalled, or will be busy.
 
 mod failover;
 mod site;
+mod stops;
 mod table;
 mod writer;
 
@@ -26,6 +28,9 @@ pub(crate) const CASES: &[Confined] = &[
     ("following-broker", |stage| table::column(stage, Victim::FollowingBroker)),
     ("failover", failover::under_quorate),
     ("no-failover", failover::under_java),
+    ("stalled-copy", stops::beside_a_stalled_broker),
+    ("busy-broker", stops::busy_under_quorate),
+    ("busy-broker-java", stops::busy_under_java),
     ("no-false-alarm", failover::no_false_alarm),
 ];
 

@@ -147,6 +147,14 @@ pub fn cut(links: &[(u8, u8)], how: Cut) -> Result<()> {
     Ok(())
 }
 
+/// Drops the packets over 1,400 bytes on one link, as a wrong MTU does, until [`heal`].
+pub(crate) fn drop_large_packets(sender: u8, receiver: u8) -> Result<()> {
+    cut(&[], Cut::Packets)?;
+    let rule =
+        format!("add rule faults input ip saddr {} meta length > 1400 counter drop", ip(sender));
+    stdout_of(command(receiver).args(["nft", &rule])).map(drop)
+}
+
 /// Restores all links. Returns the number of packets that the cut stopped.
 pub fn heal() -> Result<u64> {
     all_nodes()?.into_iter().map(|node| remove_faults(|| command(node))).sum()

@@ -4,23 +4,33 @@ use quorate_wire::message::DescribeReplicaResponse;
 
 use super::links::Links;
 use super::{Finding, FindingKind, Severity, availability, client, clusters, reported, sorted};
-use crate::{Endpoint, QuorumDescription, Survey};
+use crate::{Endpoint, Evidence, QuorumDescription, Survey, assess};
 
 /// Diagnoses a quorum from one node's own view, as far as that node can tell. The root cause comes
 /// first. A view without a leader always has a finding that says why.
 pub fn diagnose_node(view: &DescribeReplicaResponse) -> Vec<Finding> {
-    let own = view.listeners.first();
-    let at = own.map_or(Endpoint::new("", 0), |own| Endpoint::new(&own.host, own.port));
-    let mut survey = Survey::default();
-    survey.is_local = true;
-    survey.add_reachable(at, Some(view.clone()));
-    survey.causes(None)
+    assess(&Evidence::of_node(view)).causes
 }
 
 impl Survey {
+    /// Creates the survey of a node that has contacted no other.
+    pub(crate) fn of_node(view: &DescribeReplicaResponse) -> Survey {
+        let own = view.listeners.first();
+        let at = own.map_or(Endpoint::new("", 0), |own| Endpoint::new(&own.host, own.port));
+        let mut survey = Survey::default();
+        survey.is_local = true;
+        survey.add_reachable(at, Some(view.clone()));
+        survey
+    }
+
     /// Like [`Survey::findings`], without the findings that follow from others. It also reports
     /// voters that are down, and nodes that this client could not examine.
     pub fn causes(&self, leader: Option<&QuorumDescription>) -> Vec<Finding> {
+        assess(&Evidence::new(self, leader)).causes
+    }
+
+    /// Returns the faults of the quorum that follow from no other.
+    pub(crate) fn root_causes(&self, leader: Option<&QuorumDescription>) -> Vec<Finding> {
         use FindingKind::*;
         let links = Links::new(self, leader);
         let mut causes = self.faults(&links);

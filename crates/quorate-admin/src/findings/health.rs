@@ -1,8 +1,7 @@
 //! Offline partitions, fenced and rejected brokers, and suspended retention.
 
 use quorate_wire::message::{
-    ClusterHealth, DescribeReplicaResponse, DescribedPlan, DescribedRejection as Rejection,
-    PartitionCount,
+    ClusterHealth, DescribedPlan, DescribedRejection as Rejection, PartitionCount,
 };
 
 use super::{Finding, FindingKind, described, format_age, printable, sorted};
@@ -10,19 +9,6 @@ use crate::join_ids;
 
 /// The most brokers that one message names, and the most findings about rejected brokers.
 const MAX_LISTED: usize = 10;
-
-/// Returns the findings of a node's own controller, for pages that need no login. They leave out
-/// principals, addresses and the text of errors.
-#[doc(hidden)]
-pub fn public_cluster_findings(
-    health: &ClusterHealth,
-    view: &DescribeReplicaResponse,
-) -> Vec<Finding> {
-    let mut health = health.clone();
-    health.rejections.retain(|it| view.voters.iter().all(|voter| voter.voter_id != it.node_id));
-    health.rejections.iter_mut().for_each(|rejection| rejection.detail.clear());
-    findings(&health)
-}
 
 /// The caller has removed the rejections of controllers, which other findings report.
 pub(crate) fn findings(health: &ClusterHealth) -> Vec<Finding> {
@@ -35,6 +21,8 @@ pub(crate) fn findings(health: &ClusterHealth) -> Vec<Finding> {
     findings.extend((health.offline_count > 0).then(|| offline(health)));
     let unwritable = health.under_min_isr.iter().filter(|it| it.count > 0);
     findings.extend(unwritable.map(|it| under_min_isr(health, it)));
+    let single = health.single_copy.iter().filter(|partitions| partitions.count > 0);
+    findings.extend(single.map(|partitions| single_copy(health, partitions)));
     findings.extend((health.suspended_count > 0).then(|| suspended(health)));
     findings.extend(health.moves.iter().filter(|it| !it.problem.is_empty()).map(|plan| {
         if plan.state.is_empty() {
@@ -69,6 +57,7 @@ pub(crate) fn facts(health: &ClusterHealth, has_active_broker: bool) -> Vec<Stri
         let (count, names) = (all.count, some(&all.examples, all.count));
         facts.push(format!("online partitions that lack a copy at present: {count} ({names})"));
     }
+    facts.extend(health.information.iter().cloned());
     facts.extend(health.moves.iter().flat_map(|it| &it.notes).map(|it| printable(it)));
     for plan in health.moves.iter().filter(|it| !it.state.is_empty() && it.problem.is_empty()) {
         let waits = plan.waits.iter().map(|wait| format!("; {}", wait.example));
@@ -175,15 +164,31 @@ fn under_min_isr(
         "partitions below their minimum ISR: {count} ({}); they reject acks=all writes",
         some(examples, *count)
     );
-    let first = match health.down.is_empty() && health.stopped.is_empty() {
-        true => "Find out why running brokers are out of sync",
-        false => "Start the brokers that are stopped",
+    Finding::new(FindingKind::UnderMinIsr, -1, &cause, &restore_copies(health))
+}
+
+fn single_copy(
+    health: &ClusterHealth,
+    PartitionCount { count, examples, .. }: &PartitionCount,
+) -> Finding {
+    let cause = format!(
+        "partitions with only one of three or more replicas in sync: {count} ({}); one failed disk \
+         would lose their latest messages",
+        some(examples, *count)
+    );
+    Finding::new(FindingKind::SingleCopy, -1, &cause, &restore_copies(health))
+}
+
+fn restore_copies(health: &ClusterHealth) -> String {
+    let first = if health.down.is_empty() && health.stopped.is_empty() {
+        "Find out why running brokers are out of sync"
+    } else {
+        "Start the brokers that are stopped"
     };
-    let step = format!(
+    format!(
         "{first}, and stop no other. `quorate metadata partitions --under-replicated` shows the \
          missing replicas"
-    );
-    Finding::new(FindingKind::UnderMinIsr, -1, &cause, &step)
+    )
 }
 
 fn suspended(health: &ClusterHealth) -> Finding {
@@ -211,7 +216,7 @@ fn list(ids: &[i32]) -> String {
     }
 }
 
-fn are(ids: &[i32]) -> String {
+pub(crate) fn are(ids: &[i32]) -> String {
     match ids {
         [id] => format!("broker {id} is"),
         _ => format!("brokers {} are", list(ids)),

@@ -61,8 +61,16 @@ pub(crate) fn voter_lists(survey: &Survey, leader: Option<&QuorumDescription>) -
         term("controller.quorum.voters", "`Config::static_voters`"),
         sides.collect::<Vec<_>>().join(", but ")
     );
-    let step = "Keep the leader running, and give all controllers one list as in \
-                docs/operating/voters.md";
+    let step = match leader {
+        Some(_) => {
+            "Keep the leader running, and give all controllers one list as in \
+             docs/operating/voters.md"
+        }
+        None => {
+            "Start any stopped voters, and give all controllers one list as in \
+             docs/operating/voters.md"
+        }
+    };
     (groups.len() > 1).then(|| Finding::new(FindingKind::VoterListsDiffer, odd, &cause, step))
 }
 

@@ -68,7 +68,8 @@ pub struct RaftStatistics {
 }
 
 impl RaftStatistics {
-    /// The number of further voters that can fail before commits stop, if this replica leads.
+    /// The number of further voters that can stop fetching before commits stop, if this replica
+    /// leads. It ignores all alarms, so a node's metrics can report fewer.
     pub fn failures_tolerated(&self) -> Option<usize> {
         let voters = self.quorum.as_ref()?.voters.len();
         Some(voters.saturating_sub(self.silent_voters.len() + voters / 2 + 1))

@@ -3,6 +3,7 @@
 use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
+use quorate_admin::assess;
 use quorate_core::Offset;
 use quorate_core::message::ReplicaProgress;
 
@@ -35,6 +36,7 @@ pub struct Metrics {
     /// The voters, in the order of their ids.
     pub voters: Vec<Member>,
     /// The number of further voters that can fail before writes stop. Only the leader knows it.
+    /// A voter that is stuck or keeps dropping out does not count, even while it fetches.
     pub failures_tolerated: Option<usize>,
     /// The voters that have not fetched within the fetch timeout. Only the leader knows them.
     pub silent_voters: Vec<i32>,
@@ -89,6 +91,7 @@ impl Metrics {
     }
 
     fn new(status: Status, not_ready: Option<NotReady>, node: NodeStatistics) -> Metrics {
+        let failures_tolerated = assess(&node.evidence()).tolerated_failures;
         let NodeStatistics { view, raft, .. } = &node;
         let member = |id, address: Option<(i32, String)>, known: Option<&ReplicaProgress>| Member {
             id,
@@ -121,7 +124,7 @@ impl Metrics {
             log_start: Offset(view.log_start_offset),
             log_end: Offset(view.log_end_offset.max(0)),
             voters: voters.collect(),
-            failures_tolerated: raft.failures_tolerated(),
+            failures_tolerated,
             silent_voters: raft.silent_voters.iter().map(|id| id.0).collect(),
             observers: observers.collect(),
             snapshot: snapshot.map(|it| (Offset(it.end_offset), count(it.size))),

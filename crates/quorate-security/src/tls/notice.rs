@@ -75,6 +75,21 @@ pub struct Expiry {
     pub trusted: bool,
     /// The last moment at which it is valid.
     pub not_after: SystemTime,
+    /// The time from which its renewal is overdue.
+    overdue_from: SystemTime,
+}
+
+impl Expiry {
+    /// Returns the time until a certificate expires that a node needs, if its renewal is overdue.
+    #[doc(hidden)]
+    pub fn most_urgent(expiries: &[Expiry], now: SystemTime) -> Option<Duration> {
+        let own = expiries.iter().filter(|expiry| !expiry.trusted);
+        // A trust store can keep old or unused authorities, so only its last one is surely needed.
+        let trusted = expiries.iter().filter(|expiry| expiry.trusted);
+        let needed = own.chain(trusted.max_by_key(|expiry| expiry.not_after));
+        let overdue = needed.filter(|expiry| expiry.overdue_from <= now);
+        overdue.map(|expiry| expiry.not_after.duration_since(now).unwrap_or_default()).min()
+    }
 }
 
 /// Warns of the certificates of one store: from 30 days before they expire, or for the last quarter
@@ -93,8 +108,10 @@ impl ExpiryWatch {
         let watch = |certificate: Certificate<'_>| {
             let not_after = certificate.not_after();
             let life = not_after.duration_since(certificate.not_before()).unwrap_or_default();
+            // Tools renew a short-lived certificate before the last quarter of its life.
+            let overdue_from = not_after - (life / 4).min(14 * DAY);
             Watched {
-                expiry: Expiry { subject: certificate.subject(), trusted, not_after },
+                expiry: Expiry { subject: certificate.subject(), trusted, not_after, overdue_from },
                 date: certificate.0.validity().not_after.to_string(),
                 next_notice: not_after - (life / 4).min(30 * DAY),
             }
@@ -150,6 +167,27 @@ mod tests {
             found.extend(notices.iter().map(|notice| (minute / 60, notice.severity())));
         }
         found
+    }
+
+    #[test]
+    fn only_a_needed_certificate_in_the_last_part_of_its_life_is_urgent() {
+        let start = SystemTime::UNIX_EPOCH + 20_000 * DAY;
+        let expiry = |life_hours: u32, trusted| {
+            let leaf = Leaf::new("a").valid(start, start + life_hours * HOUR);
+            let identity = Authority::new("ca").unwrap().sign(&leaf).unwrap();
+            let der = pem::parse(identity.chain_pem()).unwrap().into_contents();
+            ExpiryWatch::new([&der[..]].into_iter(), trusted).expiries().next().unwrap()
+        };
+        let left = |all: &[Expiry], hours: u32| Expiry::most_urgent(all, start + hours * HOUR);
+        let daily = [expiry(24, false)];
+        assert_eq!(
+            [17, 18, 25].map(|hours| left(&daily, hours)),
+            [None, Some(6 * HOUR), Some(Duration::ZERO)]
+        );
+        let yearly = [expiry(365 * 24, false)];
+        assert_eq!([350, 351].map(|days| left(&yearly, days * 24)), [None, Some(14 * DAY)]);
+        assert_eq!(left(&[expiry(24, true), expiry(48, true)], 30), None, "the old one is unused");
+        assert_eq!(left(&[expiry(24, true), expiry(48, true)], 40), Some(8 * HOUR));
     }
 
     #[test]

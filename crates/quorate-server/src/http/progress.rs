@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_admin::{Connection, Connector, ErrorKind, Finding, FindingKind, diagnose_node};
+use quorate_admin::{Connection, Connector, ErrorKind};
 use quorate_core::Endpoint;
 use quorate_core::message::QuorumDescription;
 use quorate_wire::message::DescribeReplicaResponse;
@@ -35,8 +35,8 @@ pub(super) struct Remote {
     received: Instant,
     epoch: i32,
     pub(super) voters: Vec<Progress>,
-    /// Its findings about voters and spares. A Java leader has none.
-    pub(super) findings: Vec<Finding>,
+    /// The leader's own view, which has details that need a login. A Java leader has none.
+    pub(super) view: Option<DescribeReplicaResponse>,
     pub(super) status_page: Option<Endpoint>,
 }
 
@@ -45,12 +45,8 @@ impl Remote {
         self.epoch == epoch && self.received.elapsed() < MAX_AGE
     }
 
-    /// The view has details that need a login, so only some kinds of finding are taken.
     fn add_view(&mut self, leader: &Endpoint, view: &DescribeReplicaResponse) {
-        use FindingKind::*;
-        let shown = [VoterDown, LaggingVoter, StuckVoter, MissingPoolMember, NoFitSpare];
-        self.findings = diagnose_node(view);
-        self.findings.retain(|it| shown.contains(&it.kind));
+        self.view = Some(view.clone());
         let page = view.diagnostics().and_then(|it| it.settings?.status_page).map(|it| {
             Endpoint::new(if it.host.is_empty() { &leader.host } else { &it.host }, it.port)
         });
@@ -139,7 +135,7 @@ fn remote(description: &quorate_admin::QuorumDescription) -> Remote {
         received: Instant::now(),
         epoch: partition.leader_epoch,
         voters: voters.collect(),
-        findings: Vec::new(),
+        view: None,
         status_page: None,
     }
 }

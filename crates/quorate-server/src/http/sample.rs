@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use quorate_admin::{Endpoint, Finding, diagnose_node, public_cluster_findings};
+use quorate_admin::{Assessment, ClusterReport, Endpoint, Finding, Voters, assess, diagnose_node};
 use quorate_controller::Overview;
 use quorate_core::{ListenerName, NodeId};
 use quorate_network::{Connector, ListenerSecurity};
@@ -16,8 +16,8 @@ use tokio::time::{sleep, timeout};
 
 use super::health::{self, Health, Reason};
 use super::metrics::History;
-use super::progress::{self, Progress};
-use super::settings;
+use super::progress::{self, Progress, Remote};
+use super::settings::{self, Surveyed};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The time after which the Raft thread counts as not responding.
@@ -61,10 +61,10 @@ pub(super) struct Sample {
     /// `None` until the controller has applied metadata.
     pub(super) overview: Option<Arc<Overview>>,
     pub(super) overview_age: Duration,
+    /// The findings from the node's own view of the quorum. Only these affect readiness.
     pub(super) findings: Vec<Finding>,
-    /// The findings about brokers, topics and settings, and the leader's about voters. They do not
-    /// affect readiness.
-    pub(super) cluster_findings: Vec<Finding>,
+    /// The judgement of all evidence, including that about brokers, topics and other voters.
+    pub(super) assessment: Assessment,
     pub(super) leader_page: Option<Endpoint>,
     /// Empty unless this node leads, or has just asked the leader.
     pub(super) voters: Vec<Progress>,
@@ -77,12 +77,31 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    /// All findings for the page and the metrics, the most serious first.
-    pub(super) fn all_findings(&self) -> Vec<&Finding> {
-        let mut all = Vec::from_iter(self.findings.iter().chain(&self.cluster_findings));
-        all.sort_by_key(|it| (std::cmp::Reverse(it.severity()), it.kind, it.node));
-        all.dedup_by_key(|it| (it.kind, it.node));
-        all
+    /// Judges the cluster. `leader` is the current leader's response to a follower.
+    fn assess(
+        &self,
+        node: &NodeStatistics,
+        leader: Option<&Remote>,
+        survey: &Surveyed,
+    ) -> Assessment {
+        let mut evidence = node.evidence();
+        if let Some(leader) = leader {
+            let fetches = leader.voters.iter().map(|voter| (voter.id, voter.last_fetch));
+            evidence.voters = Some(Voters::from_fetches(fetches));
+            evidence.leader_view = leader.view.as_ref();
+        }
+        evidence.inspection = survey.as_ref().map(|(at, inspection)| (inspection, at.elapsed()));
+        let statistics = self.overview.as_ref().map(|overview| overview.statistics.clone());
+        let statistics = statistics.unwrap_or_default();
+        // The metadata of a node that is not ready can be old.
+        let health = match (&self.overview, &self.not_ready) {
+            (Some(overview), None) => Some(&overview.health),
+            _ => None,
+        };
+        let brokers = statistics.active_brokers + statistics.fenced_brokers;
+        evidence.cluster =
+            ClusterReport::of_node(&node.view, health, brokers, statistics.is_active);
+        assess(&evidence)
     }
 }
 
@@ -137,42 +156,19 @@ impl Sampler {
         let (leader, leaders) = watch::channel(None);
         let (results, remote) = watch::channel(None);
         let (voters, addresses) = watch::channel(Vec::new());
-        let (compared, comparison) = watch::channel(None);
+        let (surveyed, survey) = watch::channel(None);
         tokio::spawn(settings::follow(
             sources.connector.clone(),
             addresses,
             views.clone(),
             self.samples.subscribe(),
-            compared,
+            surveyed,
         ));
         tokio::spawn(progress::follow(sources.connector.clone(), leaders, views, results));
         while let Some(node) = self.request(&sources).await {
             leader.send_replace(node.raft.responding_leader.clone());
-            let mut sample = self.sample(&sources);
-            if let Some(quorum) = &node.raft.quorum {
-                sample.voters = progress::local(quorum, node.view.log_end_offset);
-            } else if let Some(remote) = &*remote.borrow()
-                && node.raft.responding_leader.is_some()
-                && remote.is_current(node.view.epoch)
-            {
-                sample.voters.clone_from(&remote.voters);
-                sample.cluster_findings.clone_from(&remote.findings);
-                sample.leader_page.clone_from(&remote.status_page);
-            }
-            sample.voters.truncate(MAX_VOTERS);
-            sample.findings = diagnose_node(&node.view);
-            sample.not_live = health::not_live(&node);
-            let controller = sources.overview.borrow().1.statistics.clone();
-            sample.not_ready =
-                self.health.not_ready(Instant::now(), &node, &controller, &sample.findings);
-            // The metadata of a node that is not ready can be old.
-            if let Some(overview) = sample.overview.as_ref().filter(|_| sample.not_ready.is_none())
-            {
-                sample
-                    .cluster_findings
-                    .extend(public_cluster_findings(&overview.health, &node.view));
-            }
-            sample.cluster_findings.extend(settings::current(&comparison.borrow()));
+            let mut sample =
+                self.examine(&sources, &node, remote.borrow().as_ref(), &survey.borrow());
             let listeners = node.view.voters.iter().filter_map(|voter| {
                 voter.endpoints.iter().find(|it| it.name == sources.default_listener.as_str())
             });
@@ -187,6 +183,33 @@ impl Sampler {
             not_ready: stopped,
             ..self.sample(&sources)
         });
+    }
+
+    /// Creates a sample of a node whose Raft thread has responded.
+    fn examine(
+        &mut self,
+        sources: &Sources,
+        node: &NodeStatistics,
+        remote: Option<&Remote>,
+        survey: &Surveyed,
+    ) -> Sample {
+        let mut sample = self.sample(sources);
+        let follows = node.raft.responding_leader.is_some();
+        let leader = remote.filter(|remote| follows && remote.is_current(node.view.epoch));
+        if let Some(quorum) = &node.raft.quorum {
+            sample.voters = progress::local(quorum, node.view.log_end_offset);
+        } else if let Some(leader) = leader {
+            sample.voters.clone_from(&leader.voters);
+            sample.leader_page.clone_from(&leader.status_page);
+        }
+        sample.voters.truncate(MAX_VOTERS);
+        sample.findings = diagnose_node(&node.view);
+        sample.not_live = health::not_live(node);
+        let controller = sources.overview.borrow().1.statistics.clone();
+        sample.not_ready =
+            self.health.not_ready(Instant::now(), node, &controller, &sample.findings);
+        sample.assessment = sample.assess(node, leader, survey);
+        sample
     }
 
     /// Waits for the node's statistics, and publishes samples without them if that takes too long.

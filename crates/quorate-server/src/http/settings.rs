@@ -1,10 +1,10 @@
-//! Compares the voters' settings while the status page is being viewed. The leader also does
-//! so regularly, for its alerts.
+//! Surveys the voters while the status page is being viewed, for their settings and their own
+//! faults. The leader also does so regularly, for its metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_admin::{Admin, Connector, Endpoint, Finding};
+use quorate_admin::{Admin, Connector, Endpoint, Inspection};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -12,16 +12,11 @@ use super::progress::DENIAL_BACKOFF;
 use super::sample::Sample;
 
 const INTERVAL: Duration = Duration::from_secs(5);
-/// The time for which a result is shown.
-const MAX_AGE: Duration = Duration::from_secs(120);
+/// The leader's pause between surveys while nobody views its page, without the `INTERVAL`.
+const IDLE_PAUSE: Duration = Duration::from_secs(50);
 
-/// The result of a comparison, and its time.
-pub(super) type Comparison = Option<(Instant, Vec<Finding>)>;
-
-pub(super) fn current(comparison: &Comparison) -> Vec<Finding> {
-    let recent = comparison.iter().filter(|(at, _)| at.elapsed() < MAX_AGE);
-    recent.flat_map(|(_, findings)| findings.clone()).collect()
-}
+/// The result of a survey, and its time.
+pub(super) type Surveyed = Option<(Instant, Inspection)>;
 
 /// Contacts the `voters` after each of the `views`, at a limited rate.
 pub(super) async fn follow(
@@ -29,7 +24,7 @@ pub(super) async fn follow(
     voters: watch::Receiver<Vec<Endpoint>>,
     mut views: watch::Receiver<()>,
     samples: watch::Receiver<Arc<Sample>>,
-    results: watch::Sender<Comparison>,
+    results: watch::Sender<Surveyed>,
 ) {
     loop {
         let viewed = async {
@@ -38,14 +33,17 @@ pub(super) async fn follow(
                 std::future::pending().await
             }
         };
-        let is_viewed = timeout(MAX_AGE / 2, viewed).await.is_ok();
+        // An impaired voter lowers the tolerated failures until a survey shows its recovery.
+        let is_degraded = results.borrow().iter().any(|(_, last)| last.has_impaired_voter());
+        let pause = if is_degraded { INTERVAL / 5 } else { IDLE_PAUSE };
+        let is_viewed = timeout(pause, viewed).await.is_ok();
         let leads = samples.borrow().node.as_ref().is_some_and(|it| it.raft.quorum.is_some());
         let voters = voters.borrow().clone();
         if voters.len() < 2 || !(is_viewed || leads) {
             continue;
         }
-        match Admin::new(voters).with_connector(connector.clone()).public_differences().await {
-            Ok(findings) => drop(results.send_replace(Some((Instant::now(), findings)))),
+        match Admin::new(voters).with_connector(connector.clone()).inspect().await {
+            Ok(inspection) => drop(results.send_replace(Some((Instant::now(), inspection)))),
             Err(error) => {
                 tracing::info!(%error, "the status page cannot compare the voters' settings");
                 sleep(DENIAL_BACKOFF).await;

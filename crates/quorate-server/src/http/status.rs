@@ -1,6 +1,6 @@
 //! The JSON of `/status`. `docs/operating/monitoring.md` lists its keys.
 
-use quorate_admin::{Finding, FindingKind, Severity};
+use quorate_admin::{Finding, Severity};
 use quorate_controller::{BrokerOverview, Overview};
 use quorate_core::Endpoint;
 use quorate_node::{Election, NodeStatistics};
@@ -9,9 +9,6 @@ use serde_json::{Map, Value, json};
 
 use super::sample::{LagPoint, MAX_VOTERS, Sample, millis};
 use crate::text::escape;
-
-/// The silence after which a voter counts as down, as in `quorate quorum describe`.
-const SILENT_MS: u64 = 3000;
 
 /// A value that is not known is `null`, and such a list is empty.
 pub(super) fn render(sample: &Sample) -> Value {
@@ -27,6 +24,10 @@ pub(super) fn render(sample: &Sample) -> Value {
         })
     });
     let elections = node.iter().flat_map(|node| node.raft.elections.iter().rev()).map(election);
+    let assessment = &sample.assessment;
+    // The key `verdict` is released with one value for all healthy states.
+    let verdict =
+        if assessment.verdict.is_healthy() { "healthy" } else { assessment.verdict.code() };
     json!({
         "nodeId": sample.node_id,
         "version": env!("CARGO_PKG_VERSION"),
@@ -42,10 +43,11 @@ pub(super) fn render(sample: &Sample) -> Value {
         "highWatermark": view.map(|view| view.high_watermark).filter(|offset| *offset >= 0),
         "logEndOffset": view.map(|view| view.log_end_offset),
         "appliedOffset": node.map(|node| node.applied.0),
-        "findings": sample.all_findings().into_iter().map(finding).collect::<Value>(),
-        "verdict": verdict(sample),
-        "notChecked": not_checked(sample),
-        "toleratedFailures": tolerated_failures(sample),
+        "findings": assessment.causes.iter().map(finding).collect::<Value>(),
+        "verdict": verdict,
+        "state": assessment.verdict.code(),
+        "notChecked": assessment.not_checked,
+        "toleratedFailures": assessment.tolerated_failures,
         "leaderPage": sample.leader_page.as_ref().map(|at| endpoint(&at.host, at.port)),
         "voters": node.map(|node| voters(sample, node)).unwrap_or_default(),
         "pool": view.and_then(|view| view.diagnostics()?.pool).as_ref().map(pool_as_json),
@@ -56,38 +58,6 @@ pub(super) fn render(sample: &Sample) -> Value {
         "elections": elections.collect::<Value>(),
         "lagHistory": sample.lag_history.iter().map(|it| lag_point(it)).collect::<Value>(),
     })
-}
-
-/// The state of the cluster, as far as this node can tell.
-fn verdict(sample: &Sample) -> &'static str {
-    let promised = sample.voters.len().saturating_sub(1) / 2;
-    let is_counted =
-        sample.overview.as_ref().is_some_and(|it| it.health.under_replicated.is_some());
-    match sample.all_findings().first() {
-        Some(worst) => severity(worst),
-        None if sample.not_ready.is_some() || !is_counted || sample.voters.is_empty() => "unknown",
-        None if tolerated_failures(sample).is_some_and(|it| it < promised) => "warning",
-        None => "healthy",
-    }
-}
-
-/// Names what only the active controller knows.
-fn not_checked(sample: &Sample) -> Vec<&'static str> {
-    if sample.overview.as_ref().is_some_and(|it| it.statistics.is_active) {
-        return Vec::new();
-    }
-    let always = ["stalled, starting and rejected brokers", "plans of moves"];
-    always.into_iter().chain(sample.voters.is_empty().then_some("the other voters")).collect()
-}
-
-fn tolerated_failures(sample: &Sample) -> Option<usize> {
-    let (findings, size) = (sample.all_findings(), sample.voters.len());
-    let kinds = [FindingKind::LaggingVoter, FindingKind::StuckVoter];
-    let reliable = sample.voters.iter().filter(|voter| {
-        voter.last_fetch.is_some_and(|age| millis(age) <= SILENT_MS)
-            && !findings.iter().any(|it| it.node == voter.id && kinds.contains(&it.kind))
-    });
-    (size > 0).then(|| reliable.count().saturating_sub(size / 2 + 1))
 }
 
 /// Returns the Raft role. As in Kafka, a follower that is no voter is an observer.
@@ -166,6 +136,7 @@ fn broker(sample: &Sample, broker: &BrokerOverview) -> Value {
         "endpoint": broker.endpoint.as_ref().map(|(host, port)| endpoint(host, *port)),
         "rack": broker.rack.as_deref().map(escape),
         "state": broker_state(broker),
+        "condition": broker.condition.name(),
         "ledPartitions": broker.led_partitions,
         "lastHeartbeatAgeMs": broker.heartbeat_age.map(|age| millis(age + sample.overview_age)),
         "replicas": broker.replicas,

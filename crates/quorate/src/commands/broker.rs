@@ -1,6 +1,7 @@
 //! `quorate broker`: lists, demotes and promotes brokers.
 
 mod can_stop;
+pub(super) mod conditions;
 mod unregister;
 
 use std::io::Write;
@@ -218,7 +219,9 @@ fn list(admin: &Admin, is_json: bool, out: &mut dyn Write) -> Result<(), Failure
     let BrokerList { leader, view, mut warnings, .. } = block_on(admin.brokers())?;
     let (shown, all) = (view.brokers.len(), view.broker_count);
     if usize::try_from(all).is_ok_and(|all| shown < all) {
-        warnings.push(format!("only the first {shown} of {all} brokers are listed"));
+        warnings.push(format!(
+            "only {shown} of {all} brokers are listed; retired ones are left out first"
+        ));
     }
     warn(&warnings);
     if is_json {
@@ -289,6 +292,7 @@ pub(super) fn as_json(broker: &DescribedBroker) -> Value {
     json!({
         "id": broker.broker_id,
         "state": state(broker),
+        "condition": Some(&broker.condition).filter(|name| !name.is_empty()),
         "demoted": broker.is_demoted,
         "rack": Some(&broker.rack).filter(|it| !it.is_empty()),
         "draining": broker.is_draining,

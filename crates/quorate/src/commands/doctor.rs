@@ -3,9 +3,12 @@
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use quorate_admin::{Admin, Diagnosis, Finding, FindingKind, LogComparison, Severity, block_on};
-use quorate_offline::replay;
-use quorate_server::outdated_configs;
+use quorate_admin::{
+    Admin, Assessment, ClusterReport, Diagnosis, Finding, FindingKind, LogComparison, Verdict,
+    assess, block_on,
+};
+use quorate_offline::replay::quorum::Mirror;
+use quorate_server::{describe_metadata, outdated_configs};
 use serde_json::{Value, json};
 
 use super::broker;
@@ -17,6 +20,8 @@ use crate::terminal::{note, say};
 use crate::units::count;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause before the metadata is read again, to see whether a problem lasts.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Finds out what is wrong with a running quorum, and what to do next.
 ///
@@ -48,37 +53,82 @@ pub(crate) struct Args {
     timeout: u64,
 }
 
+/// All that the command prints.
+struct Report<'a> {
+    diagnosis: &'a Diagnosis,
+    cluster: &'a ClusterReport,
+    assessment: &'a Assessment,
+    logs: Option<&'a LogComparison>,
+}
+
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let admin = client::admin(args.controllers.bootstrap(), args.timeout)?;
-    let mut diagnosis = block_on(async { Ok(admin.diagnose().await) })?;
-    match upgrade_obstacles(&admin, &diagnosis, Duration::from_secs(args.timeout)) {
-        Ok(found) => diagnosis.causes.extend(found),
+    let timeout = Duration::from_secs(args.timeout);
+    let diagnosis = block_on(async { Ok(admin.diagnose().await) })?;
+    let mut evidence = diagnosis.evidence();
+    let mut mirror = Mirror::default();
+    if evidence.cluster.needs_metadata() {
+        match check_partitions(&admin, &mut mirror, &evidence.cluster, timeout) {
+            Ok(cluster) => evidence.cluster = cluster,
+            Err(failure) => evidence.cluster.add_metadata_failure(first_line(&failure)),
+        }
+    }
+    match upgrade_obstacles(&admin, &mut mirror, &diagnosis, timeout) {
+        Ok(found) => evidence.other_findings.extend(found),
         Err(failure) => {
-            let reason = failure.message.lines().next().unwrap_or_default();
-            diagnosis
-                .notes
-                .push(format!("the registrations and configs were not checked: {reason}"));
+            let reason = first_line(&failure);
+            let text = format!("the registrations and configs were not checked: {reason}");
+            evidence.cluster.notes.push(text);
         }
     }
     let verified = args.verify_logs.then(|| verify_logs(&admin, &diagnosis));
     let logs = verified.as_ref().and_then(|result| result.as_ref().ok());
     if let Some((_, finding)) = logs.and_then(|logs| logs.difference.clone()) {
-        diagnosis.causes.insert(0, finding);
+        evidence.other_findings.push(finding);
     }
-    let is_complete = !args.verify_logs || logs.is_some();
-    match args.json {
-        true => say(out, &as_json(&diagnosis, logs, is_complete).to_string())?,
-        false => print(&diagnosis, logs, is_complete, out)?,
+    evidence.is_incomplete = args.verify_logs && logs.is_none();
+
+    let assessment = &assess(&evidence);
+    let report = Report { diagnosis: &diagnosis, cluster: &evidence.cluster, assessment, logs };
+    if args.json {
+        say(out, &as_json(&report).to_string())?;
+    } else {
+        print(&report, out)?;
     }
     match verified {
         Some(Err(error)) => Err(Failure::new(format!("cannot compare the logs: {error}"))),
-        _ => fail_silently_if(!diagnosis.causes.is_empty()),
+        _ => fail_silently_if(!assessment.verdict.is_healthy()),
+    }
+}
+
+fn first_line(failure: &Failure) -> &str {
+    failure.message.lines().next().unwrap_or_default()
+}
+
+/// Reads the partitions from the metadata log, for a leader that does not report on them. As with
+/// any other problem, a new finding must last until the timeout.
+fn check_partitions(
+    admin: &Admin,
+    mirror: &mut Mirror,
+    before: &ClusterReport,
+    timeout: Duration,
+) -> Result<ClusterReport, Failure> {
+    let started = Instant::now();
+    loop {
+        let metadata = mirror.read(admin, timeout, &printer())?;
+        let mut cluster = before.clone();
+        cluster.add_metadata(describe_metadata(&metadata), metadata.summary().broker_count());
+        if cluster.findings == before.findings || started.elapsed() >= timeout {
+            return Ok(cluster);
+        }
+        std::thread::sleep(RECHECK_INTERVAL);
     }
 }
 
 /// Reads the metadata only if there is an upgrade that a registration or a config could block.
 fn upgrade_obstacles(
     admin: &Admin,
+    mirror: &mut Mirror,
     diagnosis: &Diagnosis,
     timeout: Duration,
 ) -> Result<Vec<Finding>, Failure> {
@@ -87,11 +137,10 @@ fn upgrade_obstacles(
     if upgrades.is_empty() {
         return Ok(Vec::new());
     }
-    let replay = replay::quorum::read(admin, timeout, &printer())?;
-    let brokers = replay.metadata().brokers().map(|broker| (broker.record(), broker.is_fenced()));
-    let mut findings = upgrades.blockers(brokers, replay.metadata().controllers());
-    let invalid =
-        outdated_configs(replay.metadata()).into_iter().filter(|config| config.is_invalid);
+    let metadata = mirror.read(admin, timeout, &printer())?;
+    let brokers = metadata.brokers().map(|broker| (broker.record(), broker.is_fenced()));
+    let mut findings = upgrades.blockers(brokers, metadata.controllers());
+    let invalid = outdated_configs(&metadata).into_iter().filter(|config| config.is_invalid);
     findings
         .extend(invalid.map(|config| Finding::invalid_config(&config.message, config.next_step)));
     Ok(findings)
@@ -107,37 +156,38 @@ fn verify_logs(admin: &Admin, diagnosis: &Diagnosis) -> quorate_admin::Result<Lo
     }))
 }
 
-fn print(
-    diagnosis: &Diagnosis,
-    logs: Option<&LogComparison>,
-    is_complete: bool,
-    out: &mut dyn Write,
-) -> Result<(), Failure> {
-    for cause in &diagnosis.causes {
+fn print(report: &Report<'_>, out: &mut dyn Write) -> Result<(), Failure> {
+    let Report { diagnosis, cluster, assessment, logs } = *report;
+    for cause in &assessment.causes {
         let (severity, kind) = (findings::severity(cause), cause.kind.code());
         say(out, &format!("{severity}: {kind}: {}", cause.cause()))?;
         say(out, &format!("  {}", cause.next_step()))?;
     }
-    if !diagnosis.causes.is_empty() {
+    if !assessment.causes.is_empty() {
         say(out, "Each code has a section in docs/operating/troubleshooting.md.")?;
     }
     // With two histories, the side that has a leader may be the mistake.
-    let is_one_quorum = diagnosis.causes.iter().all(|it| it.kind != FindingKind::TwoHistories);
+    let is_one_quorum = assessment.causes.iter().all(|it| it.kind != FindingKind::TwoHistories);
     if let Some(leader) = diagnosis.leader.as_ref().filter(|_| is_one_quorum) {
-        let is_healthy = diagnosis.causes.is_empty() && is_complete;
-        let verdict = match diagnosis.under_replicated {
-            _ if !is_healthy => "",
-            Some(0) => "No problems found. ",
-            Some(_) => {
+        let verdict = match assessment.verdict {
+            Verdict::Healthy => "No problems found. ",
+            Verdict::HealthyInPart => "No problems found in the quorum. ",
+            Verdict::WaitingForReplicas if diagnosis.brokers.is_none() => {
+                "Waiting for replicas; under this leader, a restart looks the same as a failure. "
+            }
+            Verdict::WaitingForReplicas => {
                 "Waiting for replicas, as during a restart; this becomes a warning if it lasts. "
             }
-            None => "No problems found in the quorum. ",
+            Verdict::Alarm | Verdict::Warning | Verdict::Unknown => "",
         };
         let (id, epoch) = (leader.partition.leader_id, leader.partition.leader_epoch);
         let (live, all) = (leader.voters().live(), leader.voters().size());
         let state = format!("Node {id} leads epoch {epoch}, with {live} of {all} voters active.");
-        let scope = is_healthy.then(|| format!(" Checked: {}.", checked(diagnosis).join(", ")));
-        say(out, &format!("{verdict}{state}{}", scope.unwrap_or_default()))?;
+        let mut line = format!("{verdict}{state}");
+        if assessment.verdict.is_healthy() {
+            line += &format!(" Checked: {}.", checked(report).join(", "));
+        }
+        say(out, &line)?;
     } else if is_one_quorum && !diagnosis.survey.nodes.is_empty() {
         say(out, "No leader responds.")?;
     }
@@ -152,23 +202,30 @@ fn print(
             ),
         )?;
     }
-    diagnosis.information.iter().try_for_each(|text| say(out, &format!("Info: {text}")))?;
-    diagnosis.notes.iter().try_for_each(|text| say(out, &format!("Note: {text}")))
+    cluster.information.iter().try_for_each(|text| say(out, &format!("Info: {text}")))?;
+    assessment.not_checked.iter().try_for_each(|text| say(out, &format!("Note: {text}")))
 }
 
-fn checked(diagnosis: &Diagnosis) -> Vec<String> {
-    let all = diagnosis.checked.into_iter().flat_map(|it| [(it.0, "broker"), (it.1, "partition")]);
-    let all = all.map(|(number, noun)| count(number.unsigned_abs().into(), noun));
-    let quorum = (!diagnosis.survey.nodes.is_empty()).then(|| "the quorum".to_owned());
-    quorum.into_iter().chain(all).collect()
+fn checked(report: &Report<'_>) -> Vec<String> {
+    let mut parts = Vec::new();
+    if !report.diagnosis.survey.nodes.is_empty() {
+        parts.push("the quorum".to_owned());
+    }
+    if let Some(counts) = report.cluster.counts {
+        parts.push(count(counts.brokers.unsigned_abs().into(), "broker"));
+        parts.push(count(counts.partitions.unsigned_abs().into(), "partition"));
+    }
+    parts
 }
 
-fn as_json(diagnosis: &Diagnosis, logs: Option<&LogComparison>, is_complete: bool) -> Value {
-    let Diagnosis { survey, leader, causes, notes, brokers, information, .. } = diagnosis;
-    let status = match causes.iter().map(Finding::severity).max() {
-        None if is_complete => "healthy",
-        None | Some(Severity::Warning) => "warning",
-        Some(_) => "alarm",
+fn as_json(report: &Report<'_>) -> Value {
+    let Report { diagnosis, cluster, assessment, logs } = *report;
+    let Diagnosis { survey, leader, brokers, .. } = diagnosis;
+    // The key is released with these three values.
+    let status = match assessment.verdict {
+        verdict if verdict.is_healthy() => "healthy",
+        Verdict::Alarm => "alarm",
+        _ => "warning",
     };
     let reached = survey.nodes.iter().map(|node| {
         json!({
@@ -189,12 +246,12 @@ fn as_json(diagnosis: &Diagnosis, logs: Option<&LogComparison>, is_complete: boo
     json!({
         "status": status,
         "leaderId": leader.as_ref().map_or(-1, |leader| leader.partition.leader_id),
-        "findings": causes.iter().map(findings::as_json).collect::<Vec<_>>(),
+        "findings": assessment.causes.iter().map(findings::as_json).collect::<Vec<_>>(),
         "nodes": reached.chain(silent).collect::<Vec<_>>(),
-        "checked": checked(diagnosis),
-        "underReplicatedPartitions": diagnosis.under_replicated,
-        "notes": notes,
-        "information": information,
+        "checked": checked(report),
+        "underReplicatedPartitions": cluster.counts.map(|counts| counts.under_replicated),
+        "notes": assessment.not_checked,
+        "information": cluster.information,
         "brokers": brokers.as_ref().map(|all| all.iter().map(broker::as_json).collect::<Value>()),
         "logs": logs.map(logs_as_json),
     })

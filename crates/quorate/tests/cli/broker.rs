@@ -72,7 +72,7 @@ fn a_demotion_moves_what_can_move_and_a_promotion_returns_it() {
          12  active  no       3            no      -                 0         no        3         -\n"
     );
     let expected = json!({
-        "id": 11, "replicas": 4, "rack": null, "state": "active", "demoted": true, "leaderships": 1, "movableLeaderships": 0,
+        "id": 11, "replicas": 4, "rack": null, "state": "active", "condition": "fit", "demoted": true, "leaderships": 1, "movableLeaderships": 0,
         "probed": false, "earlyFencing": null, "criticalPartitions": 1, "draining": false,
     });
     assert_eq!(object(&cluster, "list")["brokers"][0], expected);
@@ -260,6 +260,68 @@ fn can_stop_separates_missing_replicas_from_lagging_ones() {
         can_stop(&cluster, "11 --accept-unavoidable --wait --timeout 1").0,
         json!([1, 3, 1])
     );
+}
+
+/// Replaces a broker's heartbeats by ones that report an offset which never changes.
+fn stall(cluster: &ProcessCluster, id: i32, broker: &mut FakeBroker) -> Task {
+    Task::stop_all(broker.heartbeats().take()).unwrap();
+    let request = BrokerHeartbeatRequest {
+        broker_id: id,
+        broker_epoch: broker.epoch(),
+        current_metadata_offset: broker.epoch(),
+        ..Default::default()
+    };
+    let mut client = Client::new(cluster);
+    Task::repeat(std::time::Duration::from_millis(200), move || {
+        client.call(&request, |_| false).map(drop)
+    })
+}
+
+#[test]
+fn a_stalled_broker_is_no_copy_and_no_receiver_but_can_stop() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, [mut first, _second]) = one_voter(&dir, "replica.lag.time.max.ms=6000");
+    let _third = FakeBroker::start(&cluster, 13).unwrap();
+    let _fetchers = [11, 12, 13].map(|id| fetch_as(&cluster, id));
+    let _stall = stall(&cluster, 11, &mut first);
+    wait_until("the stall", || object(&cluster, "list")["brokers"][0]["condition"] == "stalled");
+    let (counts, warnings) = can_stop(&cluster, "12");
+    assert_eq!(counts, json!([1, 3, 0]));
+    assert!(
+        warnings.contains("broker 11 is stalled, so it does not count as a copy"),
+        "{warnings}"
+    );
+    assert_eq!(can_stop(&cluster, "11 --accept-unavoidable").0, json!([0, 0, 1]));
+
+    create(&cluster, "elsewhere", &[&[13]]);
+    let plan = object(&cluster, "drain 13 --dry-run");
+    assert_eq!(plan["brokers"][0]["state"], "held", "{plan}");
+    assert!(plan["warnings"].to_string().contains("broker 11 is stalled"), "{plan}");
+}
+
+#[test]
+fn can_stop_waits_for_a_current_heartbeat_after_a_failover_and_refuses_without_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut cluster, [mut first, _second]) = one_voter(&dir, "");
+    Task::stop_all(first.heartbeats().take()).unwrap();
+    cluster.end(1, End::Terminate).unwrap();
+    cluster.start(1).unwrap();
+    cluster.wait_for_leader(0).unwrap();
+    let _fetchers = [11, 12].map(|id| fetch_as(&cluster, id));
+    let (counts, warnings) = can_stop(&cluster, "12 --timeout=2");
+    assert_eq!(counts, json!([1, 3, 0]));
+    assert!(warnings.contains("broker 11 has sent no current heartbeat"), "{warnings}");
+
+    let log = dir.path().join("can-stop.log");
+    let mut command = cluster.broker_command(&["can-stop", "12", "--timeout=600"]);
+    let mut waiting = Process::start_piped("can-stop", &mut command, &log).unwrap();
+    wait_until("the wait", || {
+        std::fs::read_to_string(&log)
+            .unwrap()
+            .contains("waiting for a current heartbeat of broker 11")
+    });
+    first.join().unwrap();
+    assert_eq!(stdout(&mut waiting).next().unwrap(), "broker 12 can stop");
 }
 
 #[test]

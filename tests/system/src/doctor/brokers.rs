@@ -62,7 +62,7 @@ pub(super) fn faults(stage: &Stage) -> Result<()> {
     // Only a refused probe fences a partition's last replica early.
     failing.listen()?;
     retired.listen()?;
-    create_topic(&cluster, "orders", 1, &[11, 12, 14])?;
+    create_topic(&cluster, "orders", 1, &[11, 14])?;
     create_topic(&cluster, "solo", 4, &[12])?;
 
     doctor.names(&[], &["cannot probe these brokers: 9, 10, 11, 14."])?;
@@ -113,5 +113,11 @@ pub(super) fn faults(stage: &Stage) -> Result<()> {
         "got other\\n)",
         "21 does not support the cluster's feature levels",
     ];
-    doctor.names(&[11, 20, 21].map(|id| ("rejected-broker", id)), &texts).map(drop)
+    let rejected = [11, 20, 21].map(|id| ("rejected-broker", id));
+    doctor.names(&rejected, &texts)?;
+
+    // The time for the restart of broker 14 is not over.
+    create_topic(&cluster, "three", 1, &[11, 13, 14])?;
+    let expected = [&rejected[..], &[("fenced-broker", 13), ("single-copy", -1)]].concat();
+    doctor.names(&expected, &["only one of three or more replicas in sync: 1 (three-0)"]).map(drop)
 }

@@ -34,7 +34,7 @@ fn wait_for_offset(cluster: &mut ProcessCluster, offset: i64) -> Result<i64> {
 
 pub(super) fn healthy_under_load(stage: &Stage) -> Result<()> {
     // The long timeout keeps a busy machine from causing elections.
-    let builder = stage.builder().properties("controller.quorum.fetch.timeout.ms=20000");
+    let builder = stage.with_pages().properties("controller.quorum.fetch.timeout.ms=20000");
     let builder = builder.properties("broker.session.timeout.ms=600000");
     let mut cluster = start(builder.controllers(vec![loaded(); 3]))?;
     let mut brokers = [MortalBroker::start(&cluster, 11)?, MortalBroker::start(&cluster, 12)?];
@@ -67,7 +67,7 @@ pub(super) fn healthy_under_load(stage: &Stage) -> Result<()> {
 pub(super) fn differ(stage: &Stage) -> Result<()> {
     let forgetful = "internal.metadata.log.segment.bytes=65536\nmetadata.max.retention.bytes=1";
     let specs = [loaded().properties(forgetful), loaded(), loaded()];
-    let mut cluster = start(stage.builder().controllers(specs).properties(NO_SNAPSHOTS))?;
+    let mut cluster = start(stage.with_pages().controllers(specs).properties(NO_SNAPSHOTS))?;
     wait_for_offset(&mut cluster, 600)?;
     let first = Endpoint::new("127.0.0.1", cluster.port(1)?);
     let interval = Duration::from_secs(1);

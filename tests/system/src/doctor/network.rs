@@ -13,7 +13,7 @@ use crate::network::{self, Cut};
 /// Each node has a network namespace, and the command reaches all of them.
 pub(super) fn partitions(stage: &Stage) -> Result<()> {
     let specs = ["192.0.2.1", "192.0.2.2", "192.0.2.3"].map(|ip| NodeSpec::quorate().host(ip));
-    let mut cluster = stage.builder().controllers(specs.clone()).format()?;
+    let mut cluster = stage.with_pages().controllers(specs.clone()).format()?;
     for id in 1..=3 {
         cluster.node_mut(id.into())?.set_port(network::raft_address(id).port());
     }
@@ -95,7 +95,7 @@ pub(super) fn mistyped_address(stage: &Stage) -> Result<()> {
 }
 
 fn unused_address(stage: &Stage, host: &'static str, texts: &[&str]) -> Result<()> {
-    let builder = stage.builder();
+    let builder = stage.with_pages();
     let mut cluster = start(builder.controllers(vec![NodeSpec::quorate().host(host); 3]))?;
     let (recorded, real) = (cluster.node(3)?.endpoint(), format!("127.0.0.1:{}", free_port()?));
     let lines =
@@ -141,7 +141,7 @@ pub(super) fn unknown_name(stage: &Stage) -> Result<()> {
 /// The stopped voters have no DNS records, as on Kubernetes.
 pub(super) fn vanished_hosts(stage: &Stage) -> Result<()> {
     let specs = ["127.0.0.1", "c2.invalid", "c3.invalid"].map(|it| NodeSpec::quorate().host(it));
-    let mut cluster = stage.builder().controllers(specs).format()?;
+    let mut cluster = stage.with_pages().controllers(specs).format()?;
     cluster.start(1)?;
     let expected = [("unresolvable-name", 1), ("majority-down", -1)];
     let texts = ["1 of 3 voters", "voter 3: its host name does not resolve", "quorate recover"];
@@ -154,7 +154,7 @@ pub(super) fn broken_resolver(stage: &Stage) -> Result<()> {
     let named = NodeSpec::quorate().host("localhost");
     let specs = [named.clone(), named, NodeSpec::quorate()];
     // With an empty log, node 3 would raise a warning at the next election.
-    let mut cluster = start(stage.builder().controllers(specs))?;
+    let mut cluster = start(stage.with_pages().controllers(specs))?;
     cluster.end(3, End::Kill)?;
     let mut unshare = Command::new("unshare");
     unshare.args([

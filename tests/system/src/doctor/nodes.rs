@@ -186,6 +186,28 @@ pub(super) fn under_repair(stage: &Stage) -> Result<()> {
     doctor.finds_nothing().map(drop)
 }
 
+/// The voters' directories are on one small file system.
+pub(super) fn low_disk_space(stage: &Stage) -> Result<()> {
+    let stage = &stage.within("small");
+    fs::create_dir_all(&stage.dir)?;
+    let mount = |options: &str| {
+        stdout_of(
+            Command::new("mount").args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(&stage.dir),
+        )
+    };
+    mount("size=200m")?;
+    let cluster = start(stage.voters(3))?;
+    let mut doctor = stage.doctor(&cluster);
+    let expected = [1, 2, 3].map(|id| ("low-disk-space", id));
+    let report = doctor.names(&expected, &["MiB of free disk space, and should have 256 MiB"])?;
+    let outputs = doctor.outputs(&report)?;
+    let (status, _) = outputs.page.as_ref().context("no page")?;
+    ensure!(status["ready"] == true, "{status}");
+    doctor.describe_shows(0, &["FailuresTolerated:      1", "low-disk-space: node 3 has only"])?;
+    mount("remount,size=1g")?;
+    doctor.finds_nothing().map(drop)
+}
+
 pub(super) fn with_java(stage: &Stage) -> Result<()> {
     let java = NodeSpec::java(&Release::installed(KAFKA)?).properties(SMALL_JVM);
     // An old metadata.version makes the command read the registrations from the Java leader.
@@ -205,7 +227,7 @@ pub(super) fn with_java(stage: &Stage) -> Result<()> {
         let limits = [
             "settings of voter 3 were not compared",
             "voters that keep dropping out were not checked",
-            "partitions were not checked: the leader is a Java controller",
+            "and failed directories, were not checked: the leader is a Java controller",
         ];
         let is_complete = report["notes"].as_array().map(Vec::len) == Some(1 + limits.len());
         Ok((is_complete && limits.iter().all(|text| notes.contains(text))).then_some(()))

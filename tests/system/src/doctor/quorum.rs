@@ -1,5 +1,7 @@
 //! The quorum of a case, and assertions on the output of `quorate doctor`.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
@@ -9,6 +11,7 @@ use quorate_testkit::{
 };
 use serde_json::Value;
 
+use super::agreement::{self, Outputs};
 use crate::case::Stage;
 
 /// The kinds that a start, an election or an overloaded machine can cause for a while. Any other
@@ -29,20 +32,26 @@ pub(super) const TRANSIENT: [&str; 12] = [
 ];
 
 impl Stage {
+    /// Plans a cluster whose nodes serve their status pages, each on a port of its own choice.
+    pub(super) fn with_pages(&self) -> ClusterBuilder {
+        self.builder().properties("quorate.http.listener=0.0.0.0:0")
+    }
+
     /// Plans a quorum of Quorate voters.
     pub(super) fn voters(&self, count: usize) -> ClusterBuilder {
-        self.builder().controllers(vec![NodeSpec::quorate(); count])
+        self.with_pages().controllers(vec![NodeSpec::quorate(); count])
     }
 
     /// Returns the command for all controllers of a cluster, running or not.
     pub(super) fn doctor(&self, cluster: &ProcessCluster) -> Doctor<'_> {
         let all: Vec<_> = cluster.controllers().map(|node| node.endpoint()).collect();
-        self.doctor_at(&all.join(","))
+        let logs = cluster.controllers().map(|node| (node.id, node.log())).collect();
+        Doctor { logs, ..self.doctor_at(&all.join(",")) }
     }
 
     pub(super) fn doctor_at(&self, controllers: &str) -> Doctor<'_> {
         let args = vec![format!("--bootstrap-controller={controllers}")];
-        Doctor { stage: self, args, before: Vec::new() }
+        Doctor { stage: self, args, before: Vec::new(), logs: BTreeMap::new() }
     }
 }
 
@@ -80,6 +89,8 @@ pub(super) struct Doctor<'a> {
     args: Vec<String>,
     /// The kinds of the previous step, which may take a while to clear.
     before: Vec<&'static str>,
+    /// The log of each node, which has the port of its page.
+    logs: BTreeMap<i32, PathBuf>,
 }
 
 impl Doctor<'_> {
@@ -115,7 +126,7 @@ impl Doctor<'_> {
     }
 
     /// Waits until the findings are exactly these kinds and nodes, in JSON and then in the text,
-    /// which must contain `texts` too. Returns the JSON.
+    /// which must contain `texts` too. The other outputs must then agree. Returns the JSON.
     pub(super) fn names(
         &mut self,
         expected: &[(&'static str, i32)],
@@ -124,6 +135,7 @@ impl Doctor<'_> {
         self.before.extend(expected.iter().map(|(kind, _)| kind));
         let (once, code) = (self.with("--timeout=0"), Some((!expected.is_empty()).into()));
         let mut last = String::new();
+        let mut differences = Vec::new();
         let found = wait_for(&format!("the findings {expected:?} with {texts:?}"), TIMEOUT, || {
             let (json_code, out, err) = once.with("--json").run()?;
             last = format!("{out}{err}");
@@ -145,15 +157,34 @@ impl Doctor<'_> {
                 last.lines().filter(|it| it.starts_with("Alarm") || it.starts_with("Warn"));
             let kinds = headings.filter_map(|line| line.split(": ").nth(1));
             let is_same = text_code == code && kinds.eq(expected.iter().map(|(kind, _)| *kind));
-            Ok((is_same && texts.iter().all(|text| last.contains(text))).then_some(report))
+            if !is_same || !texts.iter().all(|text| last.contains(text)) {
+                return Ok(None);
+            }
+            differences = agreement::differences(&report, &self.outputs(&report)?);
+            Ok(differences.is_empty().then_some(report))
         });
-        let report = found.with_context(|| format!("doctor printed {last}"))?;
+        let report = found
+            .with_context(|| format!("doctor printed {last}; differences: {differences:?}"))?;
         if !expected.is_empty() {
             let lines = last.lines().map(|line| format!("doctor: {}: {line}\n", self.stage.name));
             print!("{}", lines.collect::<String>());
         }
         self.before = expected.iter().map(|(kind, _)| *kind).collect();
         Ok(report)
+    }
+
+    /// Reads `describe`, and the page and metrics of the leader that a `report` of doctor names.
+    pub(super) fn outputs(&self, report: &Value) -> Result<Outputs> {
+        let mut command = Command::new(&self.stage.binary);
+        let shared = self.args.iter().filter(|arg| *arg != "--verify-logs");
+        command.arg("quorum").args(shared).args(["describe", "--timeout=0", "--json"]);
+        let describe = serde_json::from_slice(&run(&mut command, TIMEOUT)?.stdout).ok();
+        let leader = i32::try_from(report["leaderId"].as_i64().context("no leaderId")?)?;
+        let page = match self.logs.get(&leader) {
+            Some(log) => agreement::read_page(report, log)?,
+            None => None,
+        };
+        Ok(Outputs { describe, page })
     }
 
     /// Waits until `quorate quorum describe` has this exit code and prints all texts.

@@ -50,7 +50,7 @@ fn start(stage: &Stage, ca: &Authority) -> Result<ProcessCluster> {
 /// `own` returns more properties for a node.
 fn start_with(stage: &Stage, ca: &Authority, own: fn(i32) -> String) -> Result<ProcessCluster> {
     let specs = (1..=3).map(|id| Ok(node(stage, ca, &format!("node-{id}"))?.properties(&own(id))));
-    let builder = stage.builder().controllers(specs.collect::<Result<Vec<_>>>()?);
+    let builder = stage.with_pages().controllers(specs.collect::<Result<Vec<_>>>()?);
     let mut cluster = builder.properties(SECURED).format()?;
     cluster.set_connector(connector(stage, ca, "admin")?);
     cluster.start_controllers()?;

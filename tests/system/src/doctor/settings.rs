@@ -12,7 +12,7 @@ const SECRET: &str = "8675309";
 pub(super) fn differ(stage: &Stage) -> Result<()> {
     let listeners = Listeners::reserve()?;
     // The long timeout keeps a busy machine from causing elections.
-    let builder = stage.builder().properties("controller.quorum.fetch.timeout.ms=20000");
+    let builder = stage.with_pages().properties("controller.quorum.fetch.timeout.ms=20000");
     let specs = listeners.specs(&NodeSpec::quorate());
     let mut cluster = start(builder.controllers(specs).static_voters(true))?;
     let mut doctor = stage.doctor(&cluster);

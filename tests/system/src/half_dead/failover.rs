@@ -16,10 +16,10 @@ use crate::network::{self, Cut};
 use crate::random::Random;
 use crate::size::Size;
 
-const ENABLED: &str = "quorate.broker.impaired.failover.enable=true";
+pub(super) const ENABLED: &str = "quorate.broker.impaired.failover.enable=true";
 /// Connects to every broker, as a producer with many partitions does. A client that is connected
 /// only to the hung broker can keep returning to it, as `docs/operating/fencing.md` says.
-const ALL_BROKERS: &str = "enable.sparse.connections=false";
+pub(super) const ALL_BROKERS: &str = "enable.sparse.connections=false";
 /// The length of a fault, unless the writes resume.
 const FAULT: Duration = Duration::from_secs(120);
 /// The time within which a leader drops a follower.
@@ -86,11 +86,19 @@ pub(super) fn no_false_alarm(stage: &Stage) -> Result<()> {
             check_no_reaction(&mut site)
         })
     };
-    step("a rolling restart", |site| {
-        BROKERS.into_iter().try_for_each(|id| {
+    step("a rolling restart", |site| BROKERS.into_iter().try_for_each(|id| restart(site, id)))?;
+    step("two more in a row, each with a failover in the middle", |site| {
+        for id in BROKERS.into_iter().chain(BROKERS) {
+            if id != BROKERS[1] {
+                restart(site, id)?;
+                continue;
+            }
             stdout_of(&mut site.quorate(&format!("broker can-stop {id} --wait")))?;
-            site.cluster.restart_broker(id, End::Terminate)
-        })
+            site.cluster.end(id, End::Terminate)?;
+            stdout_of(&mut site.quorate("quorum transfer"))?;
+            site.cluster.start_brokers(&[id])?;
+        }
+        Ok(())
     })?;
     step("a rebalance", |site| {
         create_topic(&site.cluster, "uneven", 30, &BROKERS[..2])?;
@@ -126,6 +134,11 @@ pub(super) fn no_false_alarm(stage: &Stage) -> Result<()> {
     )
 }
 
+fn restart(site: &mut Site, id: i32) -> Result<()> {
+    stdout_of(&mut site.quorate(&format!("broker can-stop {id} --wait")))?;
+    site.cluster.restart_broker(id, End::Terminate)
+}
+
 fn check_no_reaction(site: &mut Site) -> Result<String> {
     let reactions = ["evidence=stalled", "an isolated leader", "a voter automatically"];
     for node in site.cluster.controllers() {
@@ -136,5 +149,9 @@ fn check_no_reaction(site: &mut Site) -> Result<String> {
     let alerts = r#"ALERTS{alertstate="firing",alertname=~"Quorate(Finding|ImpairedBroker)"}"#;
     let fired = site.prometheus.values(&format!("max_over_time({alerts}[1h])"))?;
     ensure!(fired.is_empty(), "{} alerts have fired", fired.len());
+    // These are wrong even if they end before an alert fires.
+    let blaming = r#"quorate_finding{code=~"unstable-broker|isolated-leader"}"#;
+    let blamed = site.prometheus.values(&format!("max_over_time({blaming}[1h])"))?;
+    ensure!(blamed.is_empty(), "a healthy broker was blamed {} times", blamed.len());
     Ok(String::new())
 }

@@ -86,6 +86,11 @@ impl Writer {
         lock(&self.state).longest_wait
     }
 
+    /// Starts the measurement of the longest wait again.
+    pub(super) fn forget_waits(&self) {
+        lock(&self.state).longest_wait = Duration::ZERO;
+    }
+
     /// Waits until every message is acknowledged. Returns how many are lost, and how many were sent.
     pub(super) fn finish(self, cluster: &ProcessCluster) -> Result<(usize, usize)> {
         Task::stop_all([self.sender])?;

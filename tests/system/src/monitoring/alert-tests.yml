@@ -235,6 +235,21 @@ tests:
       - expr: *firing
         eval_time: 11m
         exp_samples: [{labels: '{alertname="QuorateFencedBrokers"}', value: 1}]
+  - name: a retired broker, and later a failed one
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_ready{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_controller_active{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_controller_fenced_brokers{job="quorate",instance="a"}', values: 1x20 2x70}
+      - {series: 'quorate_controller_retired_brokers{job="quorate",instance="a"}', values: 1x90}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 32m
+        exp_samples: [{labels: '{alertname="QuorateFencedBrokers"}', value: 1}]
   - name: repeated false alarms
     interval: 1m
     input_series:

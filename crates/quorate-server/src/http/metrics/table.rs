@@ -103,8 +103,8 @@ const RAFT: &[Metric] = metrics! {
     "The number of voters."
     => Gauge(|s| Some(view(s)?.voters.len() as f64));
     quorate_raft_failures_tolerated []
-    "The number of further voters that can stop fetching before commits stop. Leader only."
-    => Gauge(|s| Some(node(s)?.raft.failures_tolerated()? as f64));
+    "The number of further voters that can fail before commits stop, as in quorate quorum describe. Leader only."
+    => Gauge(|s| raft(s)?.quorum.as_ref().and(Some(s.assessment.tolerated_failures? as f64)));
     quorate_raft_observers [RAFT "number-of-observers" Same]
     "The number of observers, including brokers. Leader only."
     => Gauge(|s| Some(raft(s)?.quorum.as_ref()?.observers.len() as f64));
@@ -156,6 +156,9 @@ const CONTROLLER: &[Metric] = metrics! {
     quorate_controller_fenced_brokers [CONTROLLER "FencedBrokerCount" Current]
     "The number of fenced brokers."
     => Gauge(|s| Some(counts(s)?.fenced_brokers as f64));
+    quorate_controller_retired_brokers []
+    "The number of fenced brokers that have no replicas and send no heartbeats."
+    => Gauge(|s| counts(s).and(Some(overview(s)?.retired_brokers as f64)));
     quorate_controller_shutting_down_brokers [CONTROLLER "ControlledShutdownBrokerCount" Current]
     "The number of brokers in controlled shutdown. As in Kafka, one that has finished it counts until it registers again."
     => Gauge(|s| counts(s).and(Some(overview(s)?.brokers_in_controlled_shutdown as f64)));
@@ -485,7 +488,7 @@ fn alarms(sample: &Sample) -> Option<Vec<Series>> {
 }
 
 fn findings(sample: &Sample) -> Option<Vec<Series>> {
-    let all = sample.all_findings().into_iter();
+    let all = sample.assessment.causes.iter();
     Some(all.map(|it| one([it.kind.code(), status::severity(it), &it.node.to_string()])).collect())
 }
 

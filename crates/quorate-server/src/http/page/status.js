@@ -60,11 +60,11 @@
  * @property {string | null} clusterId
  * @property {string | null} role
  * @property {number | null} leaderId
- * @property {string} verdict
+ * @property {string} state
  * @property {string[]} notChecked
  * @property {number | null} toleratedFailures
  * @property {string | null} leaderPage
- * @property {{severity: string, message: string}[]} findings
+ * @property {{code: string, severity: string, message: string}[]} findings
  * @property {Voter[]} voters
  * @property {Counts | null} counts
  * @property {Broker[]} brokers
@@ -405,24 +405,35 @@ function endangered({ counts }) {
   return counts.offlinePartitions + counts.underReplicatedPartitions;
 }
 
+const ATTENTION = "This node is ready, but the cluster needs attention.";
+const WHOLE = "The quorum commits, and each partition has its leader and copies.";
+/** @type {[string, string, string]} */
+const CHECKING = ["", "Checking", "This node cannot judge the partitions or the voters yet."];
+
+/**
+ * The tone, the title and the text of the banner for each state of the cluster.
+ * @type {Record<string, [string, string, string]>}
+ */
+const BANNERS = {
+  alarm: ["bad", "Alarm", ATTENTION],
+  warning: ["warning", "Warning", ATTENTION],
+  "waiting-for-replicas": [
+    "accent",
+    "Waiting for replicas",
+    "Some are out of sync, as during a restart.",
+  ],
+  "healthy-in-part": ["good", "No problems seen", WHOLE],
+  healthy: ["good", "Healthy", WHOLE],
+};
+
 /** @param {Status} status */
 function renderVerdict(status) {
-  const { verdict, notChecked, leaderPage } = status;
+  const { state, notChecked, leaderPage } = status;
   const reason = status.reason?.message;
-  const attention = "This node is ready, but the cluster needs attention.";
-  if (reason !== undefined) {
-    setBanner("bad", "Not ready", reason.charAt(0).toUpperCase() + reason.slice(1));
-  } else if (verdict === "alarm") {
-    setBanner("bad", "Alarm", attention);
-  } else if (verdict === "warning") {
-    setBanner("warning", "Warning", attention);
-  } else if (verdict !== "healthy") {
-    setBanner("", "Checking", "This node cannot judge the partitions or the voters yet.");
-  } else if (endangered(status)) {
-    setBanner("accent", "Waiting for replicas", "Some are out of sync, as during a restart.");
+  if (reason === undefined) {
+    setBanner(...(BANNERS[state] ?? CHECKING));
   } else {
-    const title = notChecked.length > 0 ? "No problems seen" : "Healthy";
-    setBanner("good", title, "The quorum commits, and each partition has its leader and copies.");
+    setBanner("bad", "Not ready", reason.charAt(0).toUpperCase() + reason.slice(1));
   }
   byId("scope").hidden = notChecked.length === 0;
   setText("unchecked", `Only the leader knows about: ${notChecked.join("; ")}.`);
@@ -439,7 +450,9 @@ function render(status) {
   const findings = status.findings.filter(({ message }) => !reason?.includes(message));
   setChildren(
     "findings",
-    findings.map((it) => element("li", it.message, it.severity === "alarm" ? "bad" : "warning")),
+    findings.map(({ code, severity, message }) =>
+      element("li", `${code}: ${message}`, severity === "alarm" ? "bad" : "warning"),
+    ),
   );
   setText("role", status.role ?? UNKNOWN);
   const leader = hasLeader(status) ? `node ${status.leaderId}` : "none";

@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use quorate_admin::{Admin, ErrorKind, block_on, join_ids};
+use quorate_admin::{Admin, ErrorKind, block_on, join_ids, log_dirs};
+use quorate_metadata::Metadata;
 use quorate_offline::replay::quorum::Mirror;
 use quorate_offline::stopping::{Impact, Partitions, QuorumLoss};
+use quorate_server::Permission;
 use serde_json::json;
 
-use crate::client::{self, Controllers};
+use super::conditions::{Unfit, awaited_heartbeats};
+use crate::client::{Brokers, Controllers, Prefer};
 use crate::failure::{Failure, fail_silently_if};
 use crate::progress::printer;
 use crate::terminal::{note, say};
@@ -24,14 +27,16 @@ const MAX_LINES: usize = 20;
 
 /// Checks that stopping these brokers together keeps every partition writable.
 ///
-/// It names the partitions that would go offline or below their minimum ISR. Brokers that are
-/// also voters must leave a live majority. It changes nothing, and also works against Java controllers.
+/// It names the partitions that would go offline or below their minimum ISR. A stalled broker does
+/// not count as a copy. Brokers that are also voters must leave a live majority. It changes nothing,
+/// and also works against Java controllers.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Example:
   quorate broker can-stop 11 --wait --bootstrap-controller c1:9093 && systemctl restart kafka
 
-The command needs DESCRIBE and CLUSTER_ACTION on the cluster.
+The command needs DESCRIBE and CLUSTER_ACTION on the cluster, and DESCRIBE_CONFIGS to read the
+brokers' min.insync.replicas.
 
 Exit codes: 0 the brokers can stop; 1 they cannot, or the command failed (see stderr).")]
 pub(super) struct Args {
@@ -44,7 +49,8 @@ pub(super) struct Args {
     /// Accept what waiting cannot cure: too few replicas on other brokers, or fewer than three voters.
     #[arg(long)]
     accept_unavoidable: bool,
-    /// The min.insync.replicas in the brokers' files, for topics without a dynamic value.
+    /// The min.insync.replicas in the brokers' files, for topics without a dynamic value
+    /// [default: with --bootstrap-server, the highest that a broker reports]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     min_isr: Option<u16>,
     /// Print one JSON object instead of text.
@@ -61,95 +67,246 @@ pub(super) struct Args {
     timeout: u32,
 }
 
+/// The state of the command between two examinations.
+struct Examiner<'a> {
+    args: &'a Args,
+    admin: Admin,
+    brokers: Brokers,
+    deadline: Instant,
+    mirror: Mirror,
+    /// The last time at which each incarnation was silent, by broker id and epoch.
+    silences: BTreeMap<(i32, i64), Instant>,
+    /// The minimum ISR in the brokers' files, once it is known.
+    min_isr: Option<usize>,
+    /// The warnings about reading that minimum, once it has been tried.
+    min_isr_warnings: Option<Vec<String>>,
+}
+
+/// The result of one examination.
+struct Examination {
+    impact: Impact,
+    quorum: Option<QuorumLoss>,
+    decision: Decision,
+    /// The brokers whose next heartbeats could improve the result.
+    undecided: Vec<i32>,
+    warnings: Vec<String>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Decision {
+    CanStop,
+    /// This many partitions need another replica in sync.
+    AfterReplicas(u64),
+    AfterVoters,
+    /// No waiting helps.
+    Never,
+}
+
 pub(super) fn run(
     controllers: &Controllers,
     args: &Args,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
-    let admin = client::admin(controllers.bootstrap(), args.timeout.into())?;
-    let deadline = Instant::now() + Duration::from_secs(args.timeout.into());
-    let (mut mirror, mut silences, mut reported) = (Mirror::default(), BTreeMap::new(), None);
-    loop {
-        let (impact, quorum, warnings) =
-            examine(&admin, &mut mirror, &mut silences, args, deadline)?;
-        // With a minimum ISR of 1, a rolling restart must still wait for the previous broker.
-        let [single, lasting] = [impact.single_copies, impact.lasting_single_copies]
-            .map(|count| if args.wait { count } else { 0 });
-        let is_unavoidable = impact.unavoidable.count + lasting > 0
-            || quorum.as_ref().is_some_and(|it| it.unavoidable);
-        let is_possible = (args.accept_unavoidable || !is_unavoidable)
-            && quorum.as_ref().is_none_or(|it| !it.too_many);
-        let awaited = match impact.blocking.count + single {
-            0 if quorum.as_ref().is_none_or(|it| it.unavoidable) => None,
-            0 => Some("the other voters".to_owned()),
-            all => Some(format!("other replicas of {} to be in sync", count(all, "partition"))),
-        };
-        let can_stop = is_possible && awaited.is_none();
-        if can_stop || !is_possible || !args.wait || Instant::now() >= deadline {
-            super::warn(&warnings);
-            let Impact { blocking, unavoidable, .. } = &impact;
-            let object = json!({
-                "brokerIds": args.ids,
-                "canStop": can_stop,
-                "blocking": blocking,
-                "unavoidable": unavoidable,
-                "quorum": quorum,
-                "warnings": warnings,
-            });
-            match args.json {
-                true => say(out, &object.to_string())?,
-                false => print(args, &impact, quorum.as_ref(), can_stop, out)?,
-            }
-            return fail_silently_if(!can_stop);
+    let target = controllers.bootstrap().resolve(Prefer::CommandLine)?;
+    let mut examiner = Examiner {
+        args,
+        admin: target.admin(args.timeout.into()),
+        brokers: target.brokers,
+        deadline: Instant::now() + Duration::from_secs(args.timeout.into()),
+        mirror: Mirror::default(),
+        silences: BTreeMap::new(),
+        min_isr: args.min_isr.map(usize::from),
+        min_isr_warnings: None,
+    };
+    let mut reported = String::new();
+    let last = loop {
+        let examination = examiner.examine()?;
+        let Some(awaited) = examination.awaited(args) else { break examination };
+        if examiner.time_left().is_zero() {
+            break examination;
         }
-        if std::mem::replace(&mut reported, awaited) != reported {
-            note(&format!("waiting for {}", reported.as_deref().unwrap_or_default()));
+        if awaited != reported {
+            note(&format!("waiting for {awaited}"));
+            reported = awaited;
         }
         std::thread::sleep(POLL_INTERVAL);
+    };
+
+    let Examination { impact, quorum, decision, warnings, .. } = last;
+    let can_stop = decision == Decision::CanStop;
+    super::warn(&warnings);
+    if args.json {
+        let object = json!({
+            "brokerIds": args.ids,
+            "canStop": can_stop,
+            "blocking": impact.blocking,
+            "unavoidable": impact.unavoidable,
+            "quorum": quorum,
+            "warnings": warnings,
+        });
+        say(out, &object.to_string())?;
+    } else {
+        print(args, &impact, quorum.as_ref(), can_stop, out)?;
+    }
+    fail_silently_if(!can_stop)
+}
+
+fn decide(args: &Args, impact: &Impact, quorum: Option<&QuorumLoss>) -> Decision {
+    let mut lagging = impact.blocking.count;
+    let mut unavoidable = impact.unavoidable.count;
+    // With a minimum ISR of 1, a rolling restart must still wait for the previous broker.
+    if args.wait {
+        lagging += impact.single_copies;
+        unavoidable += impact.lasting_single_copies;
+    }
+    let is_unavoidable = unavoidable > 0 || quorum.is_some_and(|loss| loss.unavoidable);
+    if (is_unavoidable && !args.accept_unavoidable) || quorum.is_some_and(|loss| loss.too_many) {
+        Decision::Never
+    } else if lagging > 0 {
+        Decision::AfterReplicas(lagging)
+    } else if quorum.is_some_and(|loss| !loss.unavoidable) {
+        Decision::AfterVoters
+    } else {
+        Decision::CanStop
     }
 }
 
-/// Returns the current impact, and warnings about its assumptions.
-fn examine(
-    admin: &Admin,
-    mirror: &mut Mirror,
-    silences: &mut BTreeMap<(i32, i64), Instant>,
-    args: &Args,
-    deadline: Instant,
-) -> Result<(Impact, Option<QuorumLoss>, Vec<String>), Failure> {
-    let left = || deadline.saturating_duration_since(Instant::now());
-    let admin = admin.clone().with_timeout(left());
-    let metadata = mirror.read(&admin, left(), &printer())?;
-    super::unregister::check_registered(&metadata, &args.ids)?;
-    let mut active =
-        Vec::from_iter(metadata.brokers().filter(|it| it.is_active()).map(|it| it.id()));
-    let voters = block_on(admin.leader())?.voters();
-    if voters.ids().any(|id| args.ids.contains(&id)) {
-        active.extend(voters.live_ids());
-    }
-    let silent = loop {
-        match block_on(admin.silent_brokers(active.clone())) {
-            Err(error)
-                if matches!(error.kind(), ErrorKind::NoLeader | ErrorKind::Unreachable)
-                    && !left().is_zero() =>
-            {
-                std::thread::sleep(POLL_INTERVAL)
-            }
-            result => break result?,
+impl Examination {
+    /// Describes what the command should wait for, if anything.
+    fn awaited(&self, args: &Args) -> Option<String> {
+        // That takes a heartbeat or two, so it needs no --wait.
+        if !self.undecided.is_empty() {
+            return Some(awaited_heartbeats(&self.undecided));
         }
-    };
-    let quorum = QuorumLoss::of(&voters, &args.ids, &silent);
-    let silent = metadata.brokers().filter(|it| silent.contains(&it.id()));
-    silences.extend(silent.map(|it| ((it.id(), it.epoch()), Instant::now())));
-    // Seconds may have passed.
-    let metadata = mirror.read(&admin, left(), &printer())?;
-    silences.retain(|(id, epoch), at| {
-        at.elapsed() < DISTRUST && metadata.broker(*id).is_some_and(|it| it.epoch() == *epoch)
-    });
-    let silent = Vec::from_iter(silences.keys().map(|(id, _)| *id));
-    let warning = |id| format!("broker {id} has stopped fetching metadata, so it counts as down");
-    let mut warnings = Vec::from_iter(silent.iter().map(warning));
-    let impact = Impact::of(&metadata, &args.ids, &silent, args.min_isr.map(usize::from));
+        match self.decision {
+            Decision::AfterReplicas(partitions) if args.wait => {
+                Some(format!("other replicas of {} to be in sync", count(partitions, "partition")))
+            }
+            Decision::AfterVoters if args.wait => Some("the other voters".to_owned()),
+            _ => None,
+        }
+    }
+}
+
+impl Examiner<'_> {
+    fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+
+    fn examine(&mut self) -> Result<Examination, Failure> {
+        let args = self.args;
+        let admin = self.admin.clone().with_timeout(self.time_left());
+        let metadata = self.mirror.read(&admin, self.time_left(), &printer())?;
+        super::unregister::check_registered(&metadata, &args.ids)?;
+        self.read_min_isr(&metadata);
+        let quorum = self.watch_fetches(&admin, &metadata)?;
+
+        // Seconds may have passed.
+        let metadata = self.mirror.read(&admin, self.time_left(), &printer())?;
+        self.silences.retain(|(id, epoch), at| {
+            let is_same = metadata.broker(*id).is_some_and(|broker| broker.epoch() == *epoch);
+            is_same && at.elapsed() < DISTRUST
+        });
+        let silent = Vec::from_iter(self.silences.keys().map(|(id, _)| *id));
+        let mut unfit = Unfit::read(&admin, &metadata, Permission::Count)?;
+        unfit.ignore(&silent);
+        unfit.ignore(&args.ids);
+        let mut absent = [silent.clone(), unfit.ids()].concat();
+        let impact = Impact::of(&metadata, &args.ids, &absent, self.min_isr);
+        let decision = decide(args, &impact, quorum.as_ref());
+
+        let mut undecided = unfit.undecided();
+        if !undecided.is_empty() {
+            absent.retain(|id| !undecided.contains(id));
+            let at_best = Impact::of(&metadata, &args.ids, &absent, self.min_isr);
+            let is_better = at_best.blocking.count < impact.blocking.count
+                || at_best.single_copies < impact.single_copies;
+            if !is_better || decide(args, &at_best, quorum.as_ref()) != Decision::CanStop {
+                undecided.clear();
+            }
+        }
+
+        let warning =
+            |id| format!("broker {id} has stopped fetching metadata, so it counts as down");
+        let mut warnings = Vec::from_iter(silent.iter().map(warning));
+        warnings.extend(unfit.warnings("does not count as a copy"));
+        warnings.extend(self.min_isr_warnings.iter().flatten().cloned());
+        warnings.extend(assumptions(&impact));
+        Ok(Examination { impact, quorum, decision, undecided, warnings })
+    }
+
+    /// Notes the brokers that do not fetch metadata, and returns the effect of the stop on the quorum.
+    fn watch_fetches(
+        &mut self,
+        admin: &Admin,
+        metadata: &Metadata,
+    ) -> Result<Option<QuorumLoss>, Failure> {
+        let active = metadata.brokers().filter(|broker| broker.is_active());
+        let mut watched = Vec::from_iter(active.map(|broker| broker.id()));
+        let voters = block_on(admin.leader())?.voters();
+        if voters.ids().any(|id| self.args.ids.contains(&id)) {
+            watched.extend(voters.live_ids());
+        }
+        let silent = loop {
+            match block_on(admin.silent_brokers(watched.clone())) {
+                Err(error)
+                    if matches!(error.kind(), ErrorKind::NoLeader | ErrorKind::Unreachable)
+                        && !self.time_left().is_zero() =>
+                {
+                    std::thread::sleep(POLL_INTERVAL)
+                }
+                result => break result?,
+            }
+        };
+        for broker in metadata.brokers().filter(|broker| silent.contains(&broker.id())) {
+            self.silences.insert((broker.id(), broker.epoch()), Instant::now());
+        }
+        Ok(QuorumLoss::of(&voters, &self.args.ids, &silent))
+    }
+
+    /// Asks the brokers for the minimum ISR in their files, once, and only if a partition needs it.
+    fn read_min_isr(&mut self, metadata: &Metadata) {
+        let is_settled = self.min_isr.is_some() || self.min_isr_warnings.is_some();
+        if is_settled
+            || !self.brokers.are_given()
+            || !Impact::of(metadata, &self.args.ids, &[], None).has_assumed
+        {
+            return;
+        }
+        let warnings = self.min_isr_warnings.insert(Vec::new());
+        let found = self.brokers.find(metadata, Failure::from).and_then(|(connector, brokers)| {
+            Ok(block_on(async { Ok(log_dirs::static_min_isrs(&connector, &brokers).await) })?)
+        });
+        let results = match found {
+            Ok(results) => results,
+            Err(failure) => {
+                let reason = failure.message.lines().next().unwrap_or_default();
+                warnings
+                    .push(format!("cannot read min.insync.replicas from the brokers: {reason}"));
+                return;
+            }
+        };
+        let mut failures = Vec::new();
+        for (id, result) in results {
+            match result {
+                // Any replica can become the leader, so the highest value decides.
+                Ok(value) => self.min_isr = self.min_isr.max(value),
+                Err(error) => failures.push((id, error)),
+            }
+        }
+        if let Some((_, first)) = failures.first() {
+            warnings.push(format!(
+                "cannot read min.insync.replicas from these brokers: {} ({})",
+                join_ids(failures.iter().map(|(id, _)| *id)),
+                first.message()
+            ));
+        }
+    }
+}
+
+/// Returns warnings about what an impact accepts or assumes.
+fn assumptions(impact: &Impact) -> Vec<String> {
+    let mut warnings = Vec::new();
     let single_copies = impact.single_copies + impact.lasting_single_copies;
     if single_copies > 0 {
         warnings.push(format!(
@@ -161,11 +318,11 @@ fn examine(
         warnings.push(
             "neither the topics nor the cluster default set min.insync.replicas, so 2 is assumed \
              with three or more replicas, and otherwise 1; pass the value in the brokers' files \
-             with --min-isr"
+             with --min-isr, or let the command read it with --bootstrap-server"
                 .to_owned(),
         );
     }
-    Ok((impact, quorum, warnings))
+    warnings
 }
 
 fn print(

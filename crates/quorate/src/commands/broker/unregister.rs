@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::time::Duration;
 
-use quorate_admin::{Admin, block_on, join_ids};
+use quorate_admin::{Admin, block_on};
 use quorate_core::message::ErrorCode;
 use quorate_metadata::Metadata;
 use quorate_offline::replay::quorum::Mirror;
@@ -37,7 +37,7 @@ pub(super) struct Args {
 
 pub(super) fn check_registered(metadata: &Metadata, ids: &[i32]) -> Result<(), Failure> {
     let Some(id) = ids.iter().find(|id| metadata.broker(**id).is_none()) else { return Ok(()) };
-    let known = join_ids(metadata.brokers().map(|it| it.id()));
+    let known = quorate_server::format_registered(metadata);
     Err(Failure::new(format!("broker {id} is not registered"))
         .next(format!("the registered brokers are: {known}")))
 }

@@ -18,6 +18,7 @@ use quorate_wire::metadata::ConfigRecord;
 
 use super::status::Outcome;
 use crate::client::{Brokers, Controllers, Prefer};
+use crate::commands::broker::conditions::{Unfit, awaited_heartbeats};
 use crate::failure::Failure;
 use crate::progress::printer;
 use crate::terminal::note;
@@ -45,6 +46,25 @@ impl Cluster {
 
     pub(super) fn metadata(&mut self) -> Result<Metadata, Failure> {
         Ok(self.mirror.read(&self.admin, self.timeout, &printer())?)
+    }
+
+    /// Returns the running brokers that may receive no replicas. After a failover, that takes until
+    /// each has sent a current heartbeat.
+    pub(super) fn unfit_receivers(&self, metadata: &Metadata) -> Result<Unfit, Failure> {
+        let started = std::time::Instant::now();
+        let mut is_reported = false;
+        loop {
+            let unfit = Unfit::read(&self.admin, metadata, quorate_server::Permission::Receive)?;
+            let undecided = unfit.undecided();
+            if undecided.is_empty() || started.elapsed() >= self.timeout {
+                return Ok(unfit);
+            }
+            if !is_reported {
+                note(&format!("waiting for {}", awaited_heartbeats(&undecided)));
+                is_reported = true;
+            }
+            std::thread::sleep(Duration::from_millis(250));
+        }
     }
 
     pub(super) fn plan(&mut self) -> Result<Option<StoredPlan>, Failure> {

@@ -93,7 +93,11 @@ impl Options {
             .transpose()?;
         // Topics may have been created during the measurement.
         let metadata = cluster.metadata()?;
-        let (mut layout, mut warnings) = task.layout(&metadata, self.min_isr.map(usize::from))?;
+        let mut unfit = cluster.unfit_receivers(&metadata)?;
+        unfit.ignore(task.drained());
+        let min_isr = self.min_isr.map(usize::from);
+        let (mut layout, mut warnings) = task.layout_holding(&metadata, min_isr, &unfit.ids())?;
+        warnings.extend(unfit.warnings("neither gains nor loses replicas"));
         scope.apply(&mut layout)?;
         let sizes = survey.as_ref().map(|it| it.sizes.clone()).unwrap_or_default();
         sizes.apply(&mut layout);

@@ -30,7 +30,7 @@ pub(super) struct Survey {
 
 impl Brokers {
     /// Returns the connector and the addresses of the unfenced brokers.
-    pub(super) fn find(
+    pub(crate) fn find(
         &self,
         metadata: &Metadata,
         failed: fn(quorate_admin::Error) -> Failure,

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use quorate_admin::download::from_leader;
-use quorate_admin::{FindingKind, block_on};
+use quorate_admin::{Evidence, assess, block_on};
 use quorate_offline::clock;
 
 use super::report::Report;
@@ -57,29 +57,22 @@ pub(crate) fn run(
 ) -> Result<(), Failure> {
     let admin = client::admin(bootstrap, args.timeout)?;
     let (survey, account) = block_on(admin.describe())?;
-    let mut findings = survey.findings(account.as_ref());
-    let cluster = block_on(async { Ok(admin.examine_cluster(&survey, account.as_ref()).await) })?;
-    // Scripts wait for empty `findings` between restarts, when these warnings are normal. A small
-    // ISR or an impaired broker is no reason to keep a controller running either.
-    let (alarms, mut warnings): (Vec<_>, Vec<_>) = cluster.findings.into_iter().partition(|it| {
-        matches!(it.kind, FindingKind::OfflinePartitions | FindingKind::RejectedBroker)
-    });
-    let causes = survey.causes(account.as_ref()).into_iter();
-    warnings.extend(causes.filter(|it| it.kind == FindingKind::LaggingVoter));
-    findings.extend(alarms);
-    findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity()));
-    let mut report = Report::new(&survey, account.as_ref(), &findings);
+    let mut evidence = Evidence::new(&survey, account.as_ref());
+    evidence.cluster =
+        block_on(async { Ok(admin.examine_cluster(&survey, account.as_ref()).await) })?;
+    let assessment = assess(&evidence);
+    let mut report = Report::new(&survey, account.as_ref(), &assessment.findings);
     if report.cluster_id.is_none() && account.is_some() {
         // Only Java controllers have responded. They can refuse this request.
         report.cluster_id = from_leader(&admin, Duration::ZERO, |_, it| it.cluster_id()).ok();
     }
-    report.cluster_warnings = warnings.iter().map(findings::as_json).collect();
-    report.notes = cluster.notes;
-    findings.extend(warnings);
+    report.cluster_warnings = assessment.warnings.iter().map(findings::as_json).collect();
+    report.notes = assessment.not_checked;
+    let findings = [assessment.findings, assessment.warnings].concat();
     if args.json {
         say(out, &serde_json::to_string(&report).unwrap_or_default())?;
     } else if account.is_none() {
-        views::print(&survey, &findings, out)?;
+        views::print(&survey, &assessment.causes, &findings, out)?;
     } else {
         match args.replication {
             true => text::replication(&report, args.human_readable.then(clock::now_ms), out)?,

@@ -2,8 +2,9 @@
 
 use std::io::Write;
 
-use quorate_admin::{Finding, FindingKind, Survey, format_age};
+use quorate_admin::{Finding, FindingKind, Severity, Survey, format_age};
 use quorate_core::Endpoint;
+use quorate_core::alarms::kinds::Voter;
 use quorate_core::message::{ErrorCode, Unreachable};
 use quorate_wire::message::{DescribeReplicaResponse, DescribedAnswer, DescribedRound};
 
@@ -13,10 +14,11 @@ use crate::say;
 
 pub(super) fn print(
     survey: &Survey,
+    causes: &[Finding],
     findings: &[Finding],
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
-    say(out, &summary(survey, findings))?;
+    say(out, &summary(survey, causes, findings))?;
     super::findings::print(findings, out)?;
     for (endpoint, view) in survey.views() {
         say(out, "")?;
@@ -37,8 +39,8 @@ pub(super) fn print(
     Ok(())
 }
 
-/// Names the most likely cause.
-fn summary(survey: &Survey, findings: &[Finding]) -> String {
+/// Names the root cause.
+fn summary(survey: &Survey, causes: &[Finding], findings: &[Finding]) -> String {
     let count = |kind| findings.iter().filter(|finding| finding.kind == kind).count();
     let voters = survey.latest_voters();
     if voters.is_empty() {
@@ -62,26 +64,20 @@ fn summary(survey: &Survey, findings: &[Finding]) -> String {
              majority is lost."
         );
     }
-    let causes = [
-        (FindingKind::TwoHistories, "two histories have the same cluster id"),
-        (FindingKind::AuthenticationFailed, "they cannot authenticate with each other"),
-        (FindingKind::ElectionBlocked, "a voter with quorate.campaign=never has the longest log"),
-        (FindingKind::WrongAddress, "voters are not at their recorded addresses"),
-        (FindingKind::UnderRepair, "a voter under repair cannot vote"),
-        (FindingKind::IntegrityFault, "a node with an integrity fault cannot vote"),
-        (FindingKind::AwaitingBootstrap, "new voters are waiting for a bootstrap server"),
-        (FindingKind::AuthorizationFailed, "they deny each other's requests"),
-        (FindingKind::UnresolvableName, "they cannot resolve each other's host names"),
-        (FindingKind::StalledDisk, "a voter with a stalled disk cannot vote"),
-        (FindingKind::OneWayPartition, "connections between them work in one direction only"),
-        (FindingKind::NetworkPartition, "they cannot connect to each other"),
-    ];
     let kafka = survey.nodes.iter().filter(|node| node.view.is_none()).count();
     let reached = all.min(kafka + voters.iter().filter(|voter| survey.has_reached(voter)).count());
     let start = format!("There is no leader: {reached} of {all} voters can be reached");
-    match causes.iter().find(|(kind, _)| count(*kind) > 0) {
-        _ if reached < majority => format!("{start}, and {majority} are needed."),
-        Some((_, cause)) => format!("{start}, but {cause}."),
+    if reached < majority {
+        return format!("{start}, and {majority} are needed.");
+    }
+    // Other warnings prevent no election, and `no-leader` only says that no cause is known.
+    let is_obstacle = |cause: &&Finding| {
+        let is_serious =
+            cause.severity() == Severity::Alarm || cause.kind.properties().voter == Voter::Impaired;
+        is_serious && cause.kind != FindingKind::NoLeader
+    };
+    match causes.iter().find(is_obstacle) {
+        Some(root) => format!("{start}, but {}.", root.cause()),
         None => format!("{start}, which is enough. See their last elections below."),
     }
 }
@@ -267,7 +263,7 @@ mod tests {
         survey.add_reachable(endpoint, Some(view));
         survey.add_unreachable(Some(3), Endpoint::new("c3", 9093), "Connection refused");
         let mut out = Vec::new();
-        print(&survey, &[], &mut out).expect("memory takes it");
+        print(&survey, &[], &[], &mut out).expect("memory takes it");
         assert_eq!(
             String::from_utf8(out).expect("text"),
             "\

@@ -1,16 +1,58 @@
 //! `cargo xtask interop can-stop`: a rolling restart under load, and the same command under Java.
 
-use anyhow::{Result, ensure};
-use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, SMALL_JVM, TIMEOUT, run, stdout_of};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use quorate_testkit::{
+    End, NodeSpec, ProcessCluster, Release, SMALL_JVM, TIMEOUT, run, stdout_of, wait_for,
+};
 use quorate_wire::metadata::MetadataRecord;
 
 use super::BROKERS;
 use crate::brokers::KafkaCluster;
+use crate::brokers::requests::create_topic;
 use crate::case::{Case, Stage};
 use crate::interop::BROKER_VERSIONS;
 
 pub(in crate::interop) fn cases() -> Vec<Case> {
-    vec![Case::with_kafka("interop::can-stop", BROKER_VERSIONS[0], roll)]
+    vec![
+        Case::with_kafka("interop::can-stop", BROKER_VERSIONS[0], roll),
+        Case::with_kafka("interop::can-stop::java", BROKER_VERSIONS[0], without_switching),
+    ]
+}
+
+/// The controller is Java, and only the brokers' files have the minimum ISR.
+fn without_switching(stage: &Stage, release: &Release) -> Result<String> {
+    let java = NodeSpec::java(release).properties(SMALL_JVM);
+    let builder = stage.builder().controllers([java]).metadata_version("4.0");
+    let spec = NodeSpec::broker(release, 3).properties("min.insync.replicas=3");
+    let mut cluster = KafkaCluster::with_brokers(builder, release, &BROKERS, &spec)?;
+    create_topic(&cluster, "orders", 3, &BROKERS)?;
+    create_topic(&cluster, "solo", 1, &[13])?;
+    let by_controller = format!("--bootstrap-controller={}", cluster.bootstrap());
+    let by_broker = format!("--bootstrap-server={}", cluster.node(12)?.endpoint());
+    let check = |line: &str, address: &str, code: i32, texts: &[&str]| {
+        let mut last = String::new();
+        let found = wait_for(&format!("{texts:?} from {line}"), TIMEOUT, || {
+            let output =
+                run(Command::new(&stage.binary).args(line.split(' ')).arg(address), TIMEOUT)?;
+            last = String::from_utf8([output.stderr, output.stdout].concat())?;
+            let has_texts = texts.iter().all(|text| last.contains(text));
+            Ok((output.status.code() == Some(code) && has_texts).then_some(()))
+        });
+        found.with_context(|| last.clone()).map(|()| print!("{last}"))
+    };
+    let unchecked = "not checked whether the brokers apply the metadata log";
+    check("broker can-stop 11", &by_controller, 0, &["2 is assumed", unchecked])?;
+    check("broker can-stop 11", &by_broker, 1, &["below its minimum ISR of 3"])?;
+    let texts =
+        ["No problems found. ", "3 brokers, 4 partitions", "the minimum ISR was not checked"];
+    check("doctor", &by_broker, 0, &texts)?;
+    cluster.end(11, End::Terminate)?;
+    check("doctor", &by_broker, 0, &["Waiting for replicas", "Info: broker 11 is fenced"])?;
+    cluster.end(13, End::Terminate)?;
+    check("doctor", &by_broker, 1, &["offline-partitions: ", "(solo-0)", "single-copy: "])?;
+    Ok("can-stop has read the minimum, and doctor has found the offline partition".to_owned())
 }
 
 fn roll(stage: &Stage, release: &Release) -> Result<String> {

@@ -1,0 +1,90 @@
+//! The brokers' conditions, as the active controller reports them to commands.
+
+use std::collections::BTreeMap;
+
+use quorate_admin::{Admin, ErrorKind, FindingKind, block_on};
+use quorate_metadata::Metadata;
+use quorate_server::{Condition, Permission};
+
+use crate::failure::Failure;
+
+/// The warning for a leader that reports no conditions.
+const NOT_REPORTED: &str = "the leader is a Java controller or an older release, so it was not \
+                            checked whether the brokers apply the metadata log";
+
+/// The running brokers whose condition lacks one permission.
+#[derive(Default)]
+pub(crate) struct Unfit {
+    brokers: Vec<(i32, Condition)>,
+    is_checked: bool,
+}
+
+impl Unfit {
+    /// Examines the brokers that `metadata` shows as active. The others cannot be used anyway.
+    pub(crate) fn read(
+        admin: &Admin,
+        metadata: &Metadata,
+        permission: Permission,
+    ) -> Result<Unfit, Failure> {
+        let view = match block_on(admin.brokers()) {
+            Err(error) if error.kind() == ErrorKind::Unsupported => return Ok(Unfit::default()),
+            result => result?.view,
+        };
+        let is_checked = view.brokers.iter().all(|broker| !broker.condition.is_empty());
+        let mut reported = BTreeMap::new();
+        if is_checked {
+            for broker in &view.brokers {
+                reported.insert(broker.broker_id, Condition::from_name(&broker.condition));
+            }
+        } else {
+            // Release 0.1.4 reports no conditions, but its findings name the stalled brokers.
+            for alarm in view.health.iter().flat_map(|health| &health.alarms) {
+                if FindingKind::from_code(&alarm.code) == FindingKind::StalledBroker {
+                    reported.insert(alarm.node_id, Condition::Stalled);
+                }
+            }
+        }
+        let otherwise = if is_checked { Condition::Unknown } else { Condition::Fit };
+        let mut brokers = Vec::new();
+        for broker in metadata.brokers().filter(|broker| broker.is_active()) {
+            let condition = reported.get(&broker.id()).copied().unwrap_or(otherwise);
+            if !condition.permits(permission) {
+                brokers.push((broker.id(), condition));
+            }
+        }
+        Ok(Unfit { brokers, is_checked })
+    }
+
+    /// Forgets the brokers whose condition does not matter.
+    pub(crate) fn ignore(&mut self, ids: &[i32]) {
+        self.brokers.retain(|(id, _)| !ids.contains(id));
+    }
+
+    pub(crate) fn ids(&self) -> Vec<i32> {
+        self.brokers.iter().map(|(id, _)| *id).collect()
+    }
+
+    /// Returns the brokers that their next heartbeats may show to be fit.
+    pub(crate) fn undecided(&self) -> Vec<i32> {
+        let undecided = self.brokers.iter().filter(|(_, own)| !own.permits(Permission::Decide));
+        undecided.map(|(id, _)| *id).collect()
+    }
+
+    /// Returns one line for each broker, which ends with the `consequence`.
+    pub(crate) fn warnings(&self, consequence: &str) -> Vec<String> {
+        let describe = |(id, condition): &(i32, Condition)| {
+            format!("broker {id} {}, so it {consequence}", condition.phrase())
+        };
+        let mut warnings = Vec::from_iter(self.brokers.iter().map(describe));
+        if !self.is_checked {
+            warnings.push(NOT_REPORTED.to_owned());
+        }
+        warnings
+    }
+}
+
+/// Describes the wait for the [undecided](Unfit::undecided) brokers.
+pub(crate) fn awaited_heartbeats(ids: &[i32]) -> String {
+    let noun = if ids.len() == 1 { "broker" } else { "brokers" };
+    format!("a current heartbeat of {noun} {}", quorate_admin::join_ids(ids.iter().copied()))
+}
