@@ -3,7 +3,8 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use quorate_admin::block_on;
 use quorate_testkit::{End, NodeSpec, Release, SMALL_JVM, matching_lines, stdout_of};
 
 use super::KAFKA;
@@ -95,7 +96,10 @@ pub(super) fn no_false_alarm(stage: &Stage) -> Result<()> {
             }
             stdout_of(&mut site.quorate(&format!("broker can-stop {id} --wait")))?;
             site.cluster.end(id, End::Terminate)?;
-            stdout_of(&mut site.quorate("quorum transfer"))?;
+            let quorum = site.cluster.wait_for_leader(0)?;
+            let voters = block_on(site.cluster.admin().leader())?.voters().without(quorum.leader);
+            let successor = voters.live_ids().next().context("no other voter")?;
+            stdout_of(&mut site.quorate(&format!("quorum transfer --to {successor}")))?;
             site.cluster.start_brokers(&[id])?;
         }
         Ok(())

@@ -41,7 +41,7 @@ pub(super) fn beside_a_stalled_broker(stage: &Stage) -> Result<()> {
         Ok(printed)
     })?;
     network::drop_large_packets(1, 13)?;
-    create_topic(&site.cluster, "unrelated", 40, &BROKERS[..2])?;
+    create_topic(&site.cluster, "unrelated", 40, &[12])?;
     wait_for("the finding", TIMEOUT, || {
         sleep(Duration::from_secs(1));
         Ok(site.report()?.findings.contains(&("stalled-broker".to_owned(), 13)).then_some(()))
@@ -50,7 +50,9 @@ pub(super) fn beside_a_stalled_broker(stage: &Stage) -> Result<()> {
         let output = run(&mut site.quorate("broker can-stop 11 --wait --timeout 5"), TIMEOUT)?;
         let printed = String::from_utf8([output.stderr, output.stdout].concat())?;
         ensure!(
-            output.status.code() == Some(1) && printed.contains("broker 13 is stalled"),
+            output.status.code() == Some(1)
+                && printed.contains("broker 13 is stalled")
+                && printed.contains("led-by-11-0 would have 1"),
             "{printed}"
         );
         Ok(printed)
@@ -58,7 +60,7 @@ pub(super) fn beside_a_stalled_broker(stage: &Stage) -> Result<()> {
     stage.step("the stalled broker can", || stdout_of(&mut site.quorate("broker can-stop 13")))?;
     ensure!(network::heal()? > 0, "no packet was dropped");
     stage.step("broker 11 can stop once 13 has caught up", || {
-        stdout_of(&mut site.quorate("broker can-stop 11 --wait --accept-unavoidable"))?;
+        stdout_of(&mut site.quorate("broker can-stop 11 --wait"))?;
         site.cluster.end(11, End::Terminate)?;
         let mut waits = Vec::new();
         for writer in std::mem::take(&mut site.writers) {
