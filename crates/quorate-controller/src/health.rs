@@ -149,8 +149,17 @@ impl Health {
             health.alarms.extend(findings::alarms(judge, counts));
         }
         health.alarms.extend(self.elections.alarm());
+        let mut busy = 0;
         for broker in latest.brokers() {
-            add_broker(&mut health, broker.id(), judge.condition(broker));
+            let condition = judge.condition(broker);
+            add_broker(&mut health, broker.id(), condition);
+            busy += usize::from(condition == Condition::Busy);
+        }
+        if busy > 0 {
+            health.information.push(format!(
+                "most brokers apply the metadata log late (busy: {busy}). Until they catch up, they \
+                 get no replicas from plans, and do not count for `quorate broker can-stop`"
+            ));
         }
         let Some(Active { brokers, balancer, .. }) = active else { return health };
         health.moves = Some(balancer.describe(now, latest, census));

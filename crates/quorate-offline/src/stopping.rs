@@ -51,6 +51,10 @@ pub struct Affected {
     pub remaining_isr: Vec<i32>,
     /// Its minimum ISR, capped by the number of replicas.
     pub min_isr: usize,
+    /// Its leader, if that would not learn of the stop, and so would keep waiting for the broker.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stalled_leader: Option<i32>,
 }
 
 /// The loss of the quorum's majority, where brokers are also voters.
@@ -111,10 +115,23 @@ impl Impact {
         silent: &[i32],
         in_file: Option<usize>,
     ) -> Impact {
+        Impact::beside_stalled(metadata, stopping, silent, &[], in_file)
+    }
+
+    /// Like [`Impact::of`]. The `stalled` brokers run, but do not keep up with the metadata log.
+    #[doc(hidden)]
+    pub fn beside_stalled(
+        metadata: &Metadata,
+        stopping: &[i32],
+        silent: &[i32],
+        stalled: &[i32],
+        in_file: Option<usize>,
+    ) -> Impact {
         let mut impact = Impact::default();
         let stays = |id: &i32| {
             !stopping.contains(id)
                 && !silent.contains(id)
+                && !stalled.contains(id)
                 && metadata.broker(*id).is_some_and(|it| it.is_active())
         };
         for partition in metadata.partitions(None) {
@@ -135,6 +152,9 @@ impl Impact {
             let usual = others.clone().filter(|id| !partition.adding_replicas().contains(id));
             let can_return = |id: &&i32| !is_replica_lost(metadata, partition, **id);
             let others = others.filter(can_return).count();
+            // Such a leader keeps its old ISR, so no number of other copies lets a write succeed.
+            let leader = partition.leader();
+            let is_stuck = stalled.contains(&leader) && !stopping.contains(&leader);
             let add = |list: &mut Partitions| {
                 list.count += 1;
                 list.partitions.extend((list.partitions.len() < MAX_LISTED).then(|| Affected {
@@ -143,12 +163,13 @@ impl Impact {
                     replicas: replicas.to_vec(),
                     remaining_isr: remaining.clone(),
                     min_isr,
+                    stalled_leader: is_stuck.then_some(leader),
                 }));
             };
             if others < min_isr {
                 add(&mut impact.unavoidable);
             }
-            if remaining.len() < min_isr.min(others) {
+            if is_stuck || remaining.len() < min_isr.min(others) {
                 add(&mut impact.blocking);
             } else if remaining.len() == 1 && usual.clone().count() > 1 {
                 match usual.filter(can_return).count() > 1 {

@@ -87,8 +87,8 @@ conditions! {
     /// every stall begins, so no stop may rely on the broker.
     Behind = "behind", "is behind the metadata log"
         [YES, NO,   YES,    YES,  YES,   YES, NO]
-    /// It has been behind for long, but so have most brokers. Equal load is nobody's fault, and
-    /// makes no broker a better leader than another.
+    /// It advances, but has been behind for long, like most brokers. Equal load is nobody's fault,
+    /// and makes no broker a better leader than another.
     Busy = "busy", "is busy with the metadata log, like most brokers"
         [YES, NO,   NO,     NO,   NO,    YES, YES]
     /// It sends heartbeats, but does not apply the log. It would not learn of a new leadership,

@@ -51,9 +51,9 @@ pub(crate) struct Impairment {
     pub(crate) slow_for: Duration,
     /// Whether its offset has stood still for long, and it has not caught up since.
     pub(crate) has_stopped: bool,
-    /// An upper bound of the changes that it has yet to apply, and the time that they may take.
+    /// An upper bound of the changes that it is known to be working on, and the time for them.
     pub(crate) pending_changes: u64,
-    pub(crate) allowance: Duration,
+    pub(crate) time_for_changes: Duration,
     pub(crate) failed_directories: usize,
     /// Whether it stays fenced until it applies the log.
     pub(crate) is_held: bool,
@@ -67,11 +67,6 @@ impl Impairment {
     /// Whether it is late with a record or with a heartbeat.
     pub(crate) fn is_late(&self, now: Instant) -> bool {
         self.slow_for >= PROMPT || self.heartbeat_due < now
-    }
-
-    /// Whether its own work can explain how long it has been behind.
-    pub(crate) fn is_within_allowance(&self) -> bool {
-        self.pending_changes > 0 && self.slow_for < self.allowance
     }
 }
 

@@ -54,9 +54,9 @@ pub(super) struct Progress {
     finished_work: u64,
     /// Whether it has reached a milestone. Until then, it can have work that was never counted.
     is_work_known: bool,
-    /// An upper bound of the changes that it had yet to apply at its last heartbeat.
+    /// An upper bound of the counted changes that it is working on.
     pending_changes: u64,
-    /// The time for which its offset may stand still because of them.
+    /// The time for which its offset may stand still, because of these and any uncounted ones.
     allowance: Duration,
     /// Since when its offset has been behind and unchanged, in regular heartbeats.
     unchanged_since: Option<Instant>,
@@ -69,6 +69,10 @@ pub(super) struct Progress {
 /// The longest gap between heartbeats, or lag in the metadata, that explains no removal from an ISR.
 fn tolerance(config: &ControllerConfig) -> Duration {
     config.broker_session_timeout.min(config.replica_lag / 2)
+}
+
+fn time_for(changes: u64) -> Duration {
+    TIME_PER_CHANGE * u32::try_from(changes).unwrap_or(u32::MAX)
 }
 
 impl Progress {
@@ -148,14 +152,22 @@ impl Progress {
             self.is_work_known = true;
         }
         debug_assert!(self.finished_work <= work, "a registered broker's workload only grows");
+        // A broker whose offset has long stood still is not working on the latest records. If they
+        // counted, a steady flow of changes would excuse a hung broker forever.
+        if self
+            .unchanged_since
+            .is_some_and(|since| turn.now().since(since) >= patience(turn.config))
+        {
+            return;
+        }
         self.pending_changes = work.saturating_sub(self.finished_work);
+        let mut possible_changes = self.pending_changes;
         if !self.is_work_known {
             // The previous controller may have changed every one of its replicas.
             let counted = turn.requests.census.broker(broker).map(|counts| counts.replicas);
-            self.pending_changes += counted.unwrap_or(turn.latest().partition_count()) as u64;
+            possible_changes += counted.unwrap_or(turn.latest().partition_count()) as u64;
         }
-        let changes = u32::try_from(self.pending_changes).unwrap_or(u32::MAX);
-        self.allowance = turn.config.broker_session_timeout + TIME_PER_CHANGE * changes;
+        self.allowance = turn.config.broker_session_timeout + time_for(possible_changes);
     }
 
     /// Describes the heartbeats alone. The state of the failover is left at its default.
@@ -167,7 +179,7 @@ impl Progress {
             slow_for: self.heard_at.since(self.prompt_at),
             has_stopped: self.has_stopped,
             pending_changes: self.pending_changes,
-            allowance: self.allowance,
+            time_for_changes: time_for(self.pending_changes),
             failed_directories: self.failed_directories,
             ..Impairment::default()
         }

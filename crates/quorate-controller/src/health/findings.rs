@@ -62,15 +62,18 @@ impl<'a> Subject<'a> {
         let id = self.id;
         let impairment = &self.impairment;
         // A restart would only hand the same work to the next broker.
-        let step = if impairment.is_within_allowance() {
+        let step = if impairment.slow_for < impairment.time_for_changes {
             format!(
                 "It has up to {} partition changes to apply, which can take {} s in all on a slow \
                  disk. Check its disks, but do not restart it before then unless they have failed",
                 impairment.pending_changes,
-                impairment.allowance.as_secs()
+                impairment.time_for_changes.as_secs()
             )
         } else {
-            format!("Check its disks, and restart it after `quorate broker can-stop {id}`")
+            format!(
+                "Check its disks. Unless its log shows that it is still applying changes, restart \
+                 it after `quorate broker can-stop {id}`"
+            )
         };
         let failover = match impairment.veto {
             _ if impairment.is_held => "It stays fenced until it catches up".to_owned(),

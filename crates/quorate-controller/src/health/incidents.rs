@@ -6,11 +6,11 @@ use std::time::Duration;
 use quorate_core::Instant;
 use quorate_metadata::{Broker, Metadata};
 
-use super::outages::{Baseline, Instability, Outages};
+use super::outages::{Cause, Instability, Outages, usual_count};
 use super::shutdowns::Shutdowns;
 use crate::ControllerConfig;
 use crate::brokers::Brokers;
-use crate::census::Counts;
+use crate::census::{BrokerCounts, Counts};
 
 const INTERVAL: Duration = Duration::from_millis(250);
 const MAX_PATIENCE: Duration = Duration::from_secs(30);
@@ -58,6 +58,8 @@ struct Sample {
     epoch: Option<i64>,
     is_up: bool,
     is_whole: bool,
+    /// The cause of its missing replicas, if it is up.
+    cause: Cause,
     restart_end: Option<Instant>,
 }
 
@@ -92,6 +94,7 @@ impl Incidents {
                 epoch,
                 is_up,
                 is_whole: is_up && own.missing.count == 0,
+                cause: cause_of_drops(counts, own),
                 restart_end: broker.and_then(|own| self.shutdown_end(now, config, own, brokers)),
             };
             let mut history = previous.remove(&id).unwrap_or_else(|| History::new(epoch));
@@ -99,10 +102,10 @@ impl Incidents {
             self.by_broker.insert(id, history);
         }
         let all = self.by_broker.values().map(|history| &history.outages);
-        let Some(usual) = Baseline::of(all) else { return };
+        let Some(usual) = usual_count(all) else { return };
         for history in self.by_broker.values_mut() {
             if !matches!(history.replicas, Replicas::Whole(_)) {
-                history.outages.compare(&usual);
+                history.outages.compare(usual);
             }
         }
     }
@@ -166,6 +169,15 @@ impl Incidents {
     }
 }
 
+fn cause_of_drops(counts: &Counts, own: &BrokerCounts) -> Cause {
+    let is_alone = |leader| counts.brokers.get(&leader).is_some_and(|own| own.alone.count > 0);
+    match own.dropped_by[..] {
+        [leader] if is_alone(leader) => Cause::Leader,
+        [] | [_] => Cause::Unclear,
+        _ => Cause::Own,
+    }
+}
+
 impl Incident {
     pub(super) fn is_restart(&self, now: Instant) -> bool {
         self.restart_end.is_some_and(|end| now < end)
@@ -206,7 +218,9 @@ impl History {
         }
         if has_restarted || !sample.is_up {
             self.replicas = Replicas::Interrupted;
-            self.outages.on_down();
+            self.outages.on_evidence(Cause::Own);
+        } else if self.replicas == Replicas::Dropped {
+            self.outages.on_evidence(sample.cause);
         }
         let has_relapsed = whole_since.is_some() && self.incident.is_some();
         let incident =

@@ -95,18 +95,12 @@ impl<'a> Judge<'a> {
     }
 
     fn of_running(&self, broker: &Broker, impairment: &Impairment) -> Condition {
-        if self.is_confirmed(impairment) {
+        // No load excuses an offset that stands still, because hung disks look exactly the same.
+        if self.is_confirmed(impairment) || impairment.lag >= patience(self.config) {
             return Condition::Stalled;
         }
-        let is_slow = impairment.slow_for >= 2 * patience(self.config);
-        if impairment.has_stopped || is_slow {
-            // Load explains a broker that advances, or that has enough work. If all brokers stop
-            // without work, all are stalled.
-            let is_explained = !impairment.has_stopped || impairment.is_within_allowance();
-            if self.is_cluster_busy && is_explained {
-                return Condition::Busy;
-            }
-            return Condition::Stalled;
+        if impairment.has_stopped || impairment.slow_for >= 2 * patience(self.config) {
+            return if self.is_cluster_busy { Condition::Busy } else { Condition::Stalled };
         }
         if !impairment.is_known {
             return Condition::Unknown;

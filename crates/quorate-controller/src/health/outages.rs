@@ -20,8 +20,19 @@ const RECOVERY: u32 = 10;
 
 struct Outage {
     start: Instant,
-    /// Whether the broker was out of service. Otherwise a leader has dropped it.
-    was_down: bool,
+    cause: Cause,
+}
+
+/// The evidence on the cause of an outage. A later variant overrules an earlier one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Cause {
+    /// One leader has dropped the broker, and has kept other followers.
+    Unclear,
+    /// One leader has dropped the broker, and all other followers of some partition too. Counting
+    /// that would make elections prefer the leader that is probably at fault.
+    Leader,
+    /// The broker was out of service, or several leaders have dropped it.
+    Own,
 }
 
 /// The recent outages of one broker.
@@ -32,43 +43,34 @@ pub(super) struct Outages {
     is_unstable: bool,
 }
 
-/// The number of outages that is usual in the cluster, by cause.
-pub(super) struct Baseline {
-    down: usize,
-    dropped: usize,
-}
-
 /// The evidence against an unstable broker.
 pub(super) struct Instability {
     pub(super) outages: usize,
     pub(super) since: Instant,
 }
 
-impl Baseline {
-    /// Returns `None` for a single broker, whose restarts look like a rollout.
-    pub(super) fn of<'a>(all: impl Iterator<Item = &'a Outages>) -> Option<Baseline> {
-        let (mut down, mut dropped): (Vec<_>, Vec<_>) = all.map(Outages::counts).unzip();
-        let others = down.len().checked_sub(1).filter(|others| *others > 0)?;
-        // The median of the others matters only to a broker above it, for which leaving out the
-        // highest count is the same as leaving out its own.
-        down.sort_unstable();
-        dropped.sort_unstable();
-        // Two of three brokers can crash by their own fault, so that takes the lower median. One
-        // leader can drop both its followers, so that takes the upper one.
-        Some(Baseline { down: down[(others - 1) / 2], dropped: dropped[others / 2] })
-    }
+/// Returns the number of outages that is usual in a cluster. There is none for a single broker,
+/// whose restarts look like a rollout.
+pub(super) fn usual_count<'a>(all: impl Iterator<Item = &'a Outages>) -> Option<usize> {
+    let mut counts = Vec::from_iter(all.map(Outages::count));
+    counts.sort_unstable();
+    // The median of the others matters only to a broker above it, for which leaving out the highest
+    // count is the same as leaving out its own.
+    counts.pop();
+    // This is the lower median, so that two of three brokers can be unstable.
+    counts.get(counts.len().checked_sub(1)? / 2).copied()
 }
 
 impl Outages {
     pub(super) fn on_start(&mut self, now: Instant, patience: Duration) {
         if self.recent.back().is_none_or(|last| now.since(last.start) >= SPACING * patience) {
-            self.recent.push_back(Outage { start: now, was_down: false });
+            self.recent.push_back(Outage { start: now, cause: Cause::Unclear });
         }
     }
 
-    pub(super) fn on_down(&mut self) {
+    pub(super) fn on_evidence(&mut self, cause: Cause) {
         if let Some(current) = self.recent.back_mut() {
-            current.was_down = true;
+            current.cause = current.cause.max(cause);
         }
     }
 
@@ -83,9 +85,8 @@ impl Outages {
     }
 
     /// Compares a broker with the others during one of its outages.
-    pub(super) fn compare(&mut self, usual: &Baseline) {
-        let (down, dropped) = self.counts();
-        if down.saturating_sub(usual.down) + dropped.saturating_sub(usual.dropped) >= EXCESS {
+    pub(super) fn compare(&mut self, usual_count: usize) {
+        if self.count() >= usual_count + EXCESS {
             self.is_unstable = true;
         }
     }
@@ -95,12 +96,10 @@ impl Outages {
             return None;
         }
         let first = self.recent.front().expect("a broker without outages is stable");
-        Some(Instability { outages: self.recent.len(), since: first.start })
+        Some(Instability { outages: self.count(), since: first.start })
     }
 
-    /// Returns the numbers of outages out of service, and in service.
-    fn counts(&self) -> (usize, usize) {
-        let down = self.recent.iter().filter(|outage| outage.was_down).count();
-        (down, self.recent.len() - down)
+    fn count(&self) -> usize {
+        self.recent.iter().filter(|outage| outage.cause != Cause::Leader).count()
     }
 }

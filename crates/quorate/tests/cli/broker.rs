@@ -293,7 +293,14 @@ fn a_stalled_broker_is_no_copy_and_no_receiver_but_can_stop() {
     );
     assert_eq!(can_stop(&cluster, "11 --accept-unavoidable").0, json!([0, 0, 1]));
 
-    create(&cluster, "elsewhere", &[&[13]]);
+    // Two other copies would remain, but the leader would wait for broker 13.
+    create(&cluster, "led", &[&[11, 12, 13], &[12, 11, 13]]);
+    let report: Value =
+        serde_json::from_slice(&broker(&cluster, "can-stop 13 --json").stdout).unwrap();
+    let blocking = &report["blocking"];
+    assert_eq!((&report["canStop"], &blocking["count"]), (&json!(false), &json!(1)));
+    assert_eq!(blocking["partitions"][0]["stalledLeader"], 11);
+    let _receiver = FakeBroker::start(&cluster, 14).unwrap();
     let plan = object(&cluster, "drain 13 --dry-run");
     assert_eq!(plan["brokers"][0]["state"], "held", "{plan}");
     assert!(plan["warnings"].to_string().contains("broker 11 is stalled"), "{plan}");

@@ -58,15 +58,33 @@ fn a_new_controller_knows_a_broker_after_one_current_heartbeat() {
 }
 
 #[test]
-fn equal_work_makes_brokers_busy_but_a_stall_of_all_without_work_is_reported() {
-    for (partitions, condition, reported) in [(1000, "busy", 0), (1, "stalled", 4)] {
-        let cluster = &mut cluster(false);
-        let pass = stall(cluster, &ALL);
-        assert_eq!(create(cluster, topic("new", partitions, 4)).error_code, 0);
-        pass(cluster, 40);
-        assert_eq!(conditions(cluster), [condition; 4]);
-        assert_eq!(findings(cluster).len(), reported);
+fn equal_load_makes_brokers_busy_only_while_they_advance() {
+    let cluster = &mut cluster(false);
+    let mut pass = stall(cluster, &[1, 2, 3]);
+    for _ in 0..17 {
+        std::mem::replace(&mut pass, stall(cluster, &[1, 2, 3]))(cluster, 4);
     }
+    assert_eq!(conditions(cluster), ["busy", "busy", "busy", "fit"]);
+    assert!(health(cluster).information.iter().any(|line| line.contains("(busy: 3)")));
+    pass(cluster, 35);
+    assert_eq!(conditions(cluster), ["stalled", "stalled", "stalled", "fit"]);
+}
+
+#[test]
+fn neither_later_work_nor_a_failover_excuses_hung_brokers() {
+    let cluster = &mut cluster(false);
+    let pass = stall(cluster, &ALL);
+    let check = |cluster: &mut Cluster| {
+        pass(cluster, 35);
+        assert_eq!(conditions(cluster), ["stalled"; 4]);
+        let alarms = health(cluster).alarms;
+        assert!(alarms.len() == 4 && !alarms[0].message.contains("do not restart"), "{alarms:?}");
+    };
+    check(cluster);
+    assert_eq!(create(cluster, topic("new", 1500, 4)).error_code, 0);
+    check(cluster);
+    cluster.failover();
+    check(cluster);
 }
 
 #[test]

@@ -131,7 +131,9 @@ fn a_broker_gets_time_for_its_own_leaderships_also_across_a_failover() {
         assert!(!cluster.is_fenced(2), "{has_failover}");
         let alarm = health(cluster).alarms.remove(0);
         assert_eq!((alarm.code.as_str(), alarm.node_id), ("stalled-broker", 2));
-        assert!(alarm.message.contains("do not restart it before then"), "{}", alarm.message);
+        let step =
+            if has_failover { "Unless its log shows" } else { "do not restart it before then" };
+        assert!(alarm.message.contains(step), "{}", alarm.message);
         pass(cluster, 60);
         assert!(cluster.is_fenced(2), "a hung broker is fenced later: {has_failover}");
     }

@@ -93,6 +93,23 @@ fn repeated_drops_count_unless_most_followers_share_them() {
 }
 
 #[test]
+fn a_leader_that_keeps_dropping_both_followers_does_not_make_them_unstable() {
+    let cluster = &mut Cluster::new();
+    let all = [1, 2, 3, 4, 5];
+    cluster.start(5, false);
+    cluster.create(1, [[1, 2, 3], [4, 5, 2]].map(|ids| partition(&ids, &ids)).into());
+    for _ in 0..4 {
+        cluster.pass(100, &all);
+        // The followers can leave one after the other.
+        for isr in [&[1, 2][..], &[1], &[1, 2, 3]] {
+            assert_eq!(cluster.alter(0, isr).isr, isr);
+            cluster.pass(2, &all);
+        }
+    }
+    assert_eq!(conditions(cluster), ["fit"; 5]);
+}
+
+#[test]
 fn rollouts_in_a_row_stay_quiet_at_any_pace_and_across_failovers() {
     for (down, up, has_failovers) in
         [(5, 5, false), (40, 20, false), (40, 20, true), (200, 2, true)]

@@ -211,14 +211,17 @@ impl Examiner<'_> {
         let mut unfit = Unfit::read(&admin, &metadata, Permission::Count)?;
         unfit.ignore(&silent);
         unfit.ignore(&args.ids);
-        let mut absent = [silent.clone(), unfit.ids()].concat();
-        let impact = Impact::of(&metadata, &args.ids, &absent, self.min_isr);
+        let impact_beside = |stalled: &[i32]| {
+            Impact::beside_stalled(&metadata, &args.ids, &silent, stalled, self.min_isr)
+        };
+        let mut stalled = unfit.ids();
+        let impact = impact_beside(&stalled);
         let decision = decide(args, &impact, quorum.as_ref());
 
         let mut undecided = unfit.undecided();
         if !undecided.is_empty() {
-            absent.retain(|id| !undecided.contains(id));
-            let at_best = Impact::of(&metadata, &args.ids, &absent, self.min_isr);
+            stalled.retain(|id| !undecided.contains(id));
+            let at_best = impact_beside(&stalled);
             let is_better = at_best.blocking.count < impact.blocking.count
                 || at_best.single_copies < impact.single_copies;
             if !is_better || decide(args, &at_best, quorum.as_ref()) != Decision::CanStop {
@@ -229,7 +232,9 @@ impl Examiner<'_> {
         let warning =
             |id| format!("broker {id} has stopped fetching metadata, so it counts as down");
         let mut warnings = Vec::from_iter(silent.iter().map(warning));
-        warnings.extend(unfit.warnings("does not count as a copy"));
+        warnings.extend(
+            unfit.warnings("does not count as a copy, and can delay a controlled shutdown"),
+        );
         warnings.extend(self.min_isr_warnings.iter().flatten().cloned());
         warnings.extend(assumptions(&impact));
         Ok(Examination { impact, quorum, decision, undecided, warnings })
@@ -295,6 +300,8 @@ impl Examiner<'_> {
             }
         }
         if let Some((_, first)) = failures.first() {
+            // Some brokers' values may make the command stricter than its guess, but never laxer.
+            self.min_isr.take_if(|highest| *highest < 2);
             warnings.push(format!(
                 "cannot read min.insync.replicas from these brokers: {} ({})",
                 join_ids(failures.iter().map(|(id, _)| *id)),
@@ -364,7 +371,7 @@ fn print(
     }
     list(
         &impact.blocking,
-        "with other replicas out of sync; start their brokers, or use --wait",
+        "with other replicas out of sync or stalled; start or restart their brokers first, or use --wait",
         out,
     )?;
     let step = or_accept(if args.ids.len() > 1 {
@@ -380,9 +387,14 @@ fn list(all: &Partitions, title: &str, out: &mut dyn Write) -> Result<(), Failur
         say(out, &format!("{} {title}:", count(all.count, "partition")))?;
     }
     for it in all.partitions.iter().take(MAX_LINES) {
-        let effect = match it.remaining_isr.len() {
-            0 => "would go offline".to_owned(),
-            left => format!("would have {left} in sync, below its minimum ISR of {}", it.min_isr),
+        let effect = match (it.stalled_leader, it.remaining_isr.len()) {
+            (Some(leader), _) => {
+                format!("would take no writes, because its leader {leader} is behind")
+            }
+            (None, 0) => "would go offline".to_owned(),
+            (None, left) => {
+                format!("would have {left} in sync, below its minimum ISR of {}", it.min_isr)
+            }
         };
         let replicas = join_ids(it.replicas.iter().copied());
         say(out, &format!("  {}-{} {effect} (replicas: {replicas})", it.topic, it.partition))?;
