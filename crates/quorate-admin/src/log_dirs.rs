@@ -71,7 +71,8 @@ pub async fn controllers(connector: &Connector, brokers: &[Endpoint]) -> Result<
 /// Tries all these addresses at once. Fails with the first error if no node responds at any.
 pub async fn reach_any(connector: &Connector, endpoints: &[Endpoint]) -> Result<()> {
     let mut attempts = JoinSet::new();
-    for endpoint in endpoints.iter().take(crate::survey::MAX_NODES).cloned() {
+    for endpoint in endpoints.iter().take(crate::survey::MAX_NODES) {
+        let endpoint = endpoint.clone();
         let connector = connector.clone();
         attempts.spawn(async move {
             Connection::open_with(&connector, &endpoint, 2 * READ_TIMEOUT).await.map(drop)
