@@ -199,7 +199,8 @@ fn a_voter_that_never_campaigns_is_named_when_it_blocks_the_election() {
     wait_until("a commit without one follower", || report(&all)["highWatermark"].as_i64() > end);
     quorum.kill(quorum.leader);
     quorum.restart(lagging, "");
-    assert_eq!(shows(&all, &["but a voter with quorate.campaign=never has the longest log"]), 1);
+    let cause = format!("reached, but voter {passive} cannot vote for node {lagging}, whose log");
+    assert_eq!(shows(&all, &[&cause, "does not campaign because of quorate.campaign=never"]), 1);
     quorum.wait_for_log(passive, "election-blocked");
 }
 

@@ -84,7 +84,7 @@ fn a_plan_is_stored_shown_paused_and_cancelled() {
     object("broker undrain 12");
     assert_eq!(object("metadata configs")["configs"], before);
     crate::broker::create(&cluster, "wide", &[&[11, 12, 13]]);
-    assert!(refusal(&run("topic replicas wide --factor 2 --yes")).contains("cordoned broker 13"));
+    assert!(refusal(&run("topic replicas wide --factor 2 --yes")).contains("impaired broker 13"));
 }
 
 #[test]
