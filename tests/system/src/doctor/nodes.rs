@@ -200,9 +200,11 @@ pub(super) fn low_disk_space(stage: &Stage) -> Result<()> {
     let mut doctor = stage.doctor(&cluster);
     let expected = [1, 2, 3].map(|id| ("low-disk-space", id));
     let report = doctor.names(&expected, &["MiB of free disk space, and should have 256 MiB"])?;
-    let outputs = doctor.outputs(&report)?;
-    let (status, _) = outputs.page.as_ref().context("no page")?;
-    ensure!(status["ready"] == true, "{status}");
+    // The page's sample can be from before the controller became active.
+    wait_for("a leader that is ready despite the warning", TIMEOUT, || {
+        let (status, _) = doctor.outputs(&report)?.page.context("no page")?;
+        Ok((status["ready"] == true && status["verdict"] == "warning").then_some(()))
+    })?;
     doctor.describe_shows(0, &["FailuresTolerated:      1", "low-disk-space: node 3 has only"])?;
     mount("remount,size=1g")?;
     doctor.finds_nothing().map(drop)
