@@ -61,7 +61,7 @@ pub struct Assessment {
     pub tolerated_failures: Option<usize>,
     /// The state of the whole cluster.
     pub verdict: Verdict,
-    /// What the evidence does not cover, each on one line and safe to print.
+    /// The checks that did not run. Each entry is one line, and safe to print.
     pub not_checked: Vec<String>,
 }
 

@@ -22,7 +22,7 @@ use quorate_wire::message::{
 
 pub use self::in_log::describe_metadata;
 use self::incidents::Incidents;
-pub(crate) use self::incidents::patience;
+pub(crate) use self::incidents::lag_timeout;
 pub(crate) use self::judge::Judge;
 use crate::active::Active;
 use crate::brokers::Condition;

@@ -232,7 +232,7 @@ impl Healer {
                 ),
                 (brokers.removals().demoted.contains(&id), "it is demoted, as for maintenance"),
             ];
-            let rule = rules.into_iter().find(|it| it.0).map(|it| it.1);
+            let rule = rules.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason);
             if rule.is_some() {
                 loss.held_at = now;
             } else if is_starting && loss.starts <= 1 {

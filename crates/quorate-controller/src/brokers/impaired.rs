@@ -38,7 +38,7 @@ pub(super) struct Impairments {
     demotion: Duration,
 }
 
-/// What the heartbeats of a running broker show, and what the failover has done about it.
+/// A running broker's progress according to its heartbeats, and the state of its failover.
 #[derive(Default)]
 pub(crate) struct Impairment {
     /// Whether it has applied the log that this controller inherited.

@@ -9,7 +9,7 @@ use quorate_wire::message::BrokerHeartbeatRequest;
 
 use super::Impairment;
 use crate::ControllerConfig;
-use crate::health::patience;
+use crate::health::lag_timeout;
 use crate::turn::Turn;
 
 /// The time that a healthy broker may need for one change of its workload: a few syncs on a slow
@@ -132,7 +132,7 @@ impl Progress {
         self.heartbeat_due = now + tolerance(turn.config);
         self.failed_directories = request.offline_log_dirs.len();
         self.is_known |= applied >= inherited_end.0 - 1;
-        self.has_stopped |= self.lag() >= patience(turn.config);
+        self.has_stopped |= self.lag() >= lag_timeout(turn.config);
         if !is_regular || self.lag() > tolerance(turn.config) {
             self.steady_since = now;
         }
@@ -156,7 +156,7 @@ impl Progress {
         // counted, a steady flow of changes would excuse a hung broker forever.
         if self
             .unchanged_since
-            .is_some_and(|since| turn.now().since(since) >= patience(turn.config))
+            .is_some_and(|since| turn.now().since(since) >= lag_timeout(turn.config))
         {
             return;
         }

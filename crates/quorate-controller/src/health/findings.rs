@@ -6,7 +6,7 @@ use quorate_core::alarms::AlarmKind;
 use quorate_metadata::Broker;
 use quorate_wire::message::DescribedAlarm;
 
-use super::incidents::{Replicas, patience};
+use super::incidents::{Replicas, lag_timeout};
 use super::{Judge, alarm, format_partitions, partition_name};
 use crate::brokers::{Condition, Impairment, Permission};
 use crate::census::{BrokerCounts, Counts};
@@ -154,7 +154,7 @@ impl<'a> Subject<'a> {
             Replicas::Whole(since) => since.since(incident.since),
             _ => now.since(incident.since),
         };
-        if length < 2 * patience(self.judge.config) || incident.is_restart(now) {
+        if length < 2 * lag_timeout(self.judge.config) || incident.is_restart(now) {
             return None;
         }
         let symptom = if incident.has_relapsed {

@@ -13,14 +13,14 @@ use crate::brokers::Brokers;
 use crate::census::{BrokerCounts, Counts};
 
 const INTERVAL: Duration = Duration::from_millis(250);
-const MAX_PATIENCE: Duration = Duration::from_secs(30);
+const MAX_LAG_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time after an orderly shutdown in which a broker may return and catch up.
 const RESTART: Duration = Duration::from_secs(600);
 
 /// The time for which a broker may lag behind the log, and for which it must be in sync to end an
 /// incident. Its replicas may be missing for twice as long.
-pub(crate) fn patience(config: &ControllerConfig) -> Duration {
-    config.replica_lag.min(MAX_PATIENCE)
+pub(crate) fn lag_timeout(config: &ControllerConfig) -> Duration {
+    config.replica_lag.min(MAX_LAG_TIMEOUT)
 }
 
 /// A period in which a broker's replicas were missing, with at most short interruptions.
@@ -98,7 +98,7 @@ impl Incidents {
                 restart_end: broker.and_then(|own| self.shutdown_end(now, config, own, brokers)),
             };
             let mut history = previous.remove(&id).unwrap_or_else(|| History::new(epoch));
-            history.record(now, patience(config), &sample);
+            history.record(now, lag_timeout(config), &sample);
             self.by_broker.insert(id, history);
         }
         let all = self.by_broker.values().map(|history| &history.outages);
@@ -164,7 +164,7 @@ impl Incidents {
         match self.shutdowns.age(broker) {
             Some(age) => Some(now + RESTART.saturating_sub(age)),
             // The shutdown can be of any age, so it gets only the time of any other incident.
-            None => Some(now + 2 * patience(config)),
+            None => Some(now + 2 * lag_timeout(config)),
         }
     }
 }
@@ -194,14 +194,14 @@ impl History {
         }
     }
 
-    fn record(&mut self, now: Instant, patience: Duration, sample: &Sample) {
+    fn record(&mut self, now: Instant, lag_timeout: Duration, sample: &Sample) {
         let whole_since = match self.replicas {
             Replicas::Whole(since) => Some(since),
             _ => None,
         };
         let whole_for = whole_since.map_or(Duration::ZERO, |since| now.since(since));
-        self.outages.expire(now, patience, whole_for);
-        if whole_for >= patience {
+        self.outages.expire(now, lag_timeout, whole_for);
+        if whole_for >= lag_timeout {
             self.incident = None;
         }
         let has_restarted = std::mem::replace(&mut self.epoch, sample.epoch) != sample.epoch;
@@ -214,7 +214,7 @@ impl History {
 
         if whole_since.is_some() {
             self.replicas = Replicas::Dropped;
-            self.outages.on_start(now, patience);
+            self.outages.on_start(now, lag_timeout);
         }
         if has_restarted || !sample.is_up {
             self.replicas = Replicas::Interrupted;

@@ -4,7 +4,7 @@ use quorate_core::Instant;
 use quorate_metadata::{Broker, Metadata};
 
 use super::RETRY;
-use super::incidents::{Incidents, patience};
+use super::incidents::{Incidents, lag_timeout};
 use crate::ControllerConfig;
 use crate::brokers::{Brokers, Condition, Impairment, select_listed};
 use crate::census::Census;
@@ -37,7 +37,7 @@ impl<'a> Judge<'a> {
         for impairment in brokers.iter().flat_map(|brokers| brokers.impairments(latest)) {
             running += 1;
             // Heartbeats are not in step, so the others must count before the first one stalls.
-            if impairment.slow_for >= patience(config) / 2 {
+            if impairment.slow_for >= lag_timeout(config) / 2 {
                 slow += 1;
             }
         }
@@ -96,10 +96,10 @@ impl<'a> Judge<'a> {
 
     fn of_running(&self, broker: &Broker, impairment: &Impairment) -> Condition {
         // No load excuses an offset that stands still, because hung disks look exactly the same.
-        if self.is_confirmed(impairment) || impairment.lag >= patience(self.config) {
+        if self.is_confirmed(impairment) || impairment.lag >= lag_timeout(self.config) {
             return Condition::Stalled;
         }
-        if impairment.has_stopped || impairment.slow_for >= 2 * patience(self.config) {
+        if impairment.has_stopped || impairment.slow_for >= 2 * lag_timeout(self.config) {
             return if self.is_cluster_busy { Condition::Busy } else { Condition::Stalled };
         }
         if !impairment.is_known {

@@ -1,7 +1,7 @@
 //! Finds the brokers that keep losing their in-sync copies, whatever the cause.
 //!
 //! A rollout restarts all brokers alike, often several times in a row. So a broker is unstable only
-//! if it has clearly more outages than the others. The times are multiples of the `patience`, which
+//! if it has clearly more outages than the others. The times are multiples of the lag timeout, which
 //! is 30 s by default.
 
 use std::collections::VecDeque;
@@ -62,8 +62,8 @@ pub(super) fn usual_count<'a>(all: impl Iterator<Item = &'a Outages>) -> Option<
 }
 
 impl Outages {
-    pub(super) fn on_start(&mut self, now: Instant, patience: Duration) {
-        if self.recent.back().is_none_or(|last| now.since(last.start) >= SPACING * patience) {
+    pub(super) fn on_start(&mut self, now: Instant, lag_timeout: Duration) {
+        if self.recent.back().is_none_or(|last| now.since(last.start) >= SPACING * lag_timeout) {
             self.recent.push_back(Outage { start: now, cause: Cause::Unclear });
         }
     }
@@ -75,10 +75,10 @@ impl Outages {
     }
 
     /// `whole_for` is the time for which all the broker's replicas have been in sync.
-    pub(super) fn expire(&mut self, now: Instant, patience: Duration, whole_for: Duration) {
-        self.recent.retain(|outage| now.since(outage.start) < WINDOW * patience);
+    pub(super) fn expire(&mut self, now: Instant, lag_timeout: Duration, whole_for: Duration) {
+        self.recent.retain(|outage| now.since(outage.start) < WINDOW * lag_timeout);
         debug_assert!(self.recent.len() <= (WINDOW / SPACING) as usize);
-        let has_recovered = self.is_unstable && whole_for >= RECOVERY * patience;
+        let has_recovered = self.is_unstable && whole_for >= RECOVERY * lag_timeout;
         if has_recovered || self.recent.is_empty() {
             *self = Outages::default();
         }

@@ -167,7 +167,8 @@ fn print(report: &Report<'_>, out: &mut dyn Write) -> Result<(), Failure> {
         say(out, "Each code has a section in docs/operating/troubleshooting.md.")?;
     }
     // With two histories, the side that has a leader may be the mistake.
-    let is_one_quorum = assessment.causes.iter().all(|it| it.kind != FindingKind::TwoHistories);
+    let is_one_quorum =
+        assessment.causes.iter().all(|cause| cause.kind != FindingKind::TwoHistories);
     if let Some(leader) = diagnosis.leader.as_ref().filter(|_| is_one_quorum) {
         let verdict = match assessment.verdict {
             Verdict::Healthy => "No problems found. ",
