@@ -16,9 +16,7 @@ use crate::monitoring::quorum::get;
 const DIFFERENCES: &[(Difference, &str, &str)] = &[
     (MissingInDescribe, "one-way-partition", PROBES),
     (MissingOnPage, "one-way-partition", PROBES),
-    (MissingInDescribe, "network-partition", PROBES),
     (MissingInDescribe, "wrong-address", PROBES),
-    (MissingOnPage, "wrong-address", ON_OWN_PAGE),
     (MissingOnPage, "replaced-directory", ON_OWN_PAGE),
     (MissingOnPage, "under-repair", ON_OWN_PAGE),
     (MissingOnPage, "unresolvable-name", ON_OWN_PAGE),
