@@ -317,7 +317,19 @@ fn two_quorums_with_the_same_node_ids_do_not_keep_deposing_each_other() {
     (1..=3).for_each(|id| wait_until_stored(&new, id, committed));
 
     (2..=3).for_each(|id| old.start(id).unwrap());
-    new.wait_for_log(1, HALTED).unwrap();
+    // Both sides can elect a leader in the same epoch. Node 1 then only raises an alarm, and both
+    // go on. The next election of the old side ends that tie.
+    let mut tied_epoch = 0;
+    wait_until("node 1 to halt", || {
+        let log = fs::read_to_string(new.node(1).unwrap().log()).unwrap();
+        let leader = wait_for_commit(&old, &[2, 3]);
+        let conflict = format!("as the leader of epoch {}, but a peer names", leader.epoch);
+        if leader.epoch > tied_epoch && log.contains(&conflict) {
+            tied_epoch = leader.epoch;
+            restart(&mut old, leader.node_id, "");
+        }
+        log.contains(HALTED)
+    });
     let halted_in = view(&new, 1).unwrap().epoch;
     loop {
         let leader = wait_for_commit(&new, &[2, 3]);
