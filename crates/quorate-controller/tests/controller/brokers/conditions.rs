@@ -106,6 +106,32 @@ fn a_clean_election_passes_over_a_stalled_broker_only_if_another_can_lead() {
 }
 
 #[test]
+fn an_unknown_broker_keeps_its_place_before_a_fit_one() {
+    let cluster = &mut with_no_ops(|_| {});
+    cluster.create(1, vec![partition(&[1, 2, 3], &[1, 2, 3])]);
+    let pass = stall(cluster, &[2]);
+    pass(cluster, 5);
+    cluster.failover();
+    pass(cluster, 2);
+    assert_eq!(conditions(cluster), ["fit", "unknown", "fit", "fit"]);
+    cluster.fence(1);
+    assert_eq!(cluster.show(0), "leader 2 isr [2, 3]");
+}
+
+#[test]
+fn a_busy_broker_keeps_its_place_before_a_fit_one() {
+    let cluster = &mut with_no_ops(|_| {});
+    cluster.create(1, vec![partition(&[1, 2, 4], &[1, 2, 4])]);
+    let mut pass = stall(cluster, &[1, 2, 3]);
+    for _ in 0..17 {
+        std::mem::replace(&mut pass, stall(cluster, &[1, 2, 3]))(cluster, 4);
+    }
+    assert_eq!(conditions(cluster), ["busy", "busy", "busy", "fit"]);
+    cluster.fence(1);
+    assert_eq!(cluster.show(0), "leader 2 isr [2, 4]");
+}
+
+#[test]
 fn an_unclean_election_keeps_kafkas_order() {
     let cluster = &mut with_no_ops(|_| {});
     cluster.create(1, vec![partition(&[1, 2, 3], &[1])]);
