@@ -6,7 +6,8 @@
 mod alarm;
 
 use crate::alarms::AlarmKind;
-use crate::ids::{Endpoint, NodeId, Offset, OffsetAndEpoch};
+use crate::guard::Permission;
+use crate::ids::{Endpoint, Endpoints, NodeId, Offset, OffsetAndEpoch};
 use crate::io::IntegrityFault;
 use crate::message::{ErrorCode, Unreachable, VoteResponse};
 use crate::outbox::Context;
@@ -172,6 +173,34 @@ impl Replica {
             None => self.rng.number(),
         };
         self.dispute.stored = Some(Contradiction { id, leader, log_end: self.log.end_and_epoch() });
+    }
+
+    /// Whether the leader has announced its recorded address, while this replica knows it by
+    /// another. Two quorums with the same node ids can elect the same id in the same epoch, and a
+    /// response can name the wrong one of the two.
+    pub(crate) fn follows_other_address(&self, leader: NodeId, announced: &Endpoints) -> bool {
+        let followed = match &self.role {
+            Role::Follower(role) => &role.endpoints,
+            Role::Prospective(role) if !role.endpoints.is_empty() => &role.endpoints,
+            _ => return false,
+        };
+        self.may(Permission::Learn)
+            && self.is_recorded_address(leader, announced)
+            && !self.is_recorded_address(leader, followed)
+    }
+
+    /// Follows the leader at its recorded address, and compares it anew. What the node at the other
+    /// address has contradicted must not halt this replica.
+    #[cold]
+    pub(crate) fn follow_recorded_address(
+        &mut self,
+        cx: &mut Context<'_>,
+        leader: NodeId,
+        endpoints: Endpoints,
+        reason: &'static str,
+    ) {
+        self.dispute.refusal = None;
+        self.become_follower(cx, self.epoch, leader, endpoints, reason);
     }
 
     /// Handles BeginQuorumEpoch or EndQuorumEpoch from the leader of the current epoch.

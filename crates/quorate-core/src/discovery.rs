@@ -18,7 +18,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::address::Attempts;
-use crate::ids::{Endpoint, NodeId, ReplicaKey};
+use crate::ids::{Endpoint, Endpoints, NodeId, ReplicaKey};
 use crate::io::Destination;
 use crate::message::{ErrorCode, Request, Unreachable, VoteRequest, VoteResponse, VoterAnswer};
 use crate::outbox::Context;
@@ -66,6 +66,12 @@ impl Replica {
 
     fn recorded_endpoint(&self, id: NodeId) -> Option<&Endpoint> {
         self.voters().endpoint(id, &self.config.default_listener)
+    }
+
+    /// Whether `endpoints` have the address that the voter set records for `id`.
+    pub(crate) fn is_recorded_address(&self, id: NodeId, endpoints: &Endpoints) -> bool {
+        let address = endpoints.get(&self.config.default_listener);
+        address.is_some() && address == self.recorded_endpoint(id)
     }
 
     /// Starts a search for the voters that did not respond in the pre-vote that is ending. Static

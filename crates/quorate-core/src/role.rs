@@ -132,9 +132,12 @@ impl Replica {
         self.enter_epoch(epoch);
         self.end_leader_probe();
         self.discovery.handovers.remove(&leader);
+        // At another address, the node id may be that of another quorum's leader.
+        let has_elected = known.is_none()
+            && self.voted.is_some_and(|voted| voted.id == leader)
+            && self.is_recorded_address(leader, &endpoints);
         let role = Follower::new(leader, endpoints, cx.now + self.config.fetch_timeout);
         self.enter(cx, Role::Follower(role), reason);
-        let has_elected = known.is_none() && self.voted.is_some_and(|voted| voted.id == leader);
         if !(has_elected && self.trusts(leader)) {
             self.begin_comparison();
         }

@@ -339,7 +339,11 @@ impl Replica {
         };
         let is_addressed = self.is_addressed(recipient);
         let is_trusted = is_addressed && self.trusts(leader);
-        self.maybe_follow(cx, epoch, Some(leader), endpoints, reason);
+        if epoch == self.epoch && self.follows_other_address(leader, &endpoints) {
+            self.follow_recorded_address(cx, leader, endpoints, reason);
+        } else {
+            self.maybe_follow(cx, epoch, Some(leader), endpoints, reason);
+        }
         if is_trusted {
             self.end_comparison();
         }

@@ -215,7 +215,10 @@ pub(crate) fn answer(
         None => usual_leader,
     };
     let no_endpoint = words.flag("no-endpoint");
-    let at = leader.filter(|_| !no_endpoint).map(|leader| endpoint(leader.0));
+    let mut at = leader.filter(|_| !no_endpoint).map(|leader| endpoint(leader.0));
+    if let Some(at) = &mut at {
+        at.port = words.value("port")?.unwrap_or(at.port);
+    }
     let current = CurrentLeader { epoch, leader, endpoint: at };
     let error = words.text("error").map(|text| error_code(&text)).transpose()?;
     let error = error.unwrap_or(ErrorCode::NONE);

@@ -317,18 +317,16 @@ fn two_quorums_with_the_same_node_ids_do_not_keep_deposing_each_other() {
     (1..=3).for_each(|id| wait_until_stored(&new, id, committed));
 
     (2..=3).for_each(|id| old.start(id).unwrap());
-    // Both sides can elect a leader in the same epoch. Node 1 then only raises an alarm, and both
-    // go on. The next election of the old side ends that tie.
-    let mut tied_epoch = 0;
+    // Node 1 halts only for a leader of a later epoch. If its own side is level or ahead, both
+    // sides can go on undisturbed, so the old side holds another election.
     wait_until("node 1 to halt", || {
-        let log = fs::read_to_string(new.node(1).unwrap().log()).unwrap();
-        let leader = wait_for_commit(&old, &[2, 3]);
-        let conflict = format!("as the leader of epoch {}, but a peer names", leader.epoch);
-        if leader.epoch > tied_epoch && log.contains(&conflict) {
-            tied_epoch = leader.epoch;
-            restart(&mut old, leader.node_id, "");
+        let old_leader = wait_for_commit(&old, &[2, 3]);
+        let new_leader = wait_for_commit(&new, &[2, 3]);
+        let has_halted = fs::read_to_string(new.node(1).unwrap().log()).unwrap().contains(HALTED);
+        if !has_halted && old_leader.epoch <= new_leader.epoch {
+            restart(&mut old, old_leader.node_id, "");
         }
-        log.contains(HALTED)
+        has_halted
     });
     let halted_in = view(&new, 1).unwrap().epoch;
     loop {
