@@ -91,8 +91,36 @@ impl Admin {
                     let leader = quorum.description.partition.leader_id;
                     return Ok(BrokerList { leader, view, warnings });
                 }
-                Err(error) => retry(&mut watch, error).await?,
+                Err(error) => retry(&mut watch, without_quorate(&quorum, error)).await?,
             }
+        }
+    }
+
+    /// Returns whether the controllers have this cluster id. Under Java, that needs CLUSTER_ACTION,
+    /// like reading the metadata log. Its DescribeCluster would need ALTER.
+    #[doc(hidden)]
+    pub async fn has_cluster_id(&self, cluster_id: &str) -> Result<bool> {
+        let mut watch = Watch::new(self);
+        loop {
+            let quorum = watch.poll().await?;
+            if let Some(view) = quorum.leader_view() {
+                return Ok(view.cluster_id == cluster_id);
+            }
+            let ask = async {
+                let mut leader = self.open_leader(&quorum.description, WRITE_TIMEOUT).await?;
+                leader.connection.fetch_in_epoch_zero(Some(cluster_id)).await
+            };
+            let error = match ask.await.map(|response| ErrorCode(response.error_code)) {
+                Ok(ErrorCode::NONE) => return Ok(true),
+                Ok(ErrorCode::INCONSISTENT_CLUSTER_ID) => return Ok(false),
+                Ok(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => Error::unauthorized(
+                    "the leader denies CLUSTER_ACTION on the cluster".to_owned(),
+                ),
+                Ok(code) => ErrorKind::Rejected
+                    .error(format!("the leader has refused to compare the cluster id with {code}")),
+                Err(error) => error,
+            };
+            retry(&mut watch, error).await?;
         }
     }
 
@@ -380,6 +408,18 @@ fn outdated_program(connection: &Connection) -> Option<&'static str> {
     let is_quorate = versions.choose(ApiKey::DescribeReplica).is_some();
     let program = if is_quorate { "an older Quorate" } else { KAFKA };
     (!is_supported(versions, ExtensionApi::DescribeBrokers)).then_some(program)
+}
+
+/// Withdraws the advice to choose another leader if no voter is known to run Quorate.
+fn without_quorate(quorum: &Quorum, error: Error) -> Error {
+    let has_quorate =
+        quorum.description.voters().ids().into_iter().any(|id| quorum.view(id).is_some());
+    if error.kind() != ErrorKind::Unsupported || has_quorate {
+        return error;
+    }
+    ErrorKind::Unsupported.error(error.first_line().to_owned()).next(
+        "no voter that responds runs Quorate; `quorate metadata brokers` works under any leader",
+    )
 }
 
 /// Waits before the next attempt, unless the error is final.

@@ -22,11 +22,11 @@ const ALTER: (i16, &str) = (34, "AlterReplicaLogDirs");
 /// A broker blocks its changes of leadership during such a request, and logs each replica.
 const MAX_CHOICES: usize = 200;
 
-/// Returns the unfenced brokers, at their addresses for the listener of `bootstrap`.
+/// Returns the cluster id, and the unfenced brokers at their addresses for the listener of `bootstrap`.
 pub async fn brokers(
     connector: &Connector,
     bootstrap: &[Endpoint],
-) -> Result<Vec<(i32, Endpoint)>> {
+) -> Result<(String, Vec<(i32, Endpoint)>)> {
     let mut failure = ErrorKind::Unreachable.error("no broker was given");
     for endpoint in bootstrap {
         match send_with(connector, endpoint, &DescribeClusterRequest::default(), TIMEOUT).await {
@@ -35,7 +35,8 @@ pub async fn brokers(
                 let brokers = response.brokers.iter().filter_map(|it| {
                     Some((it.broker_id, Endpoint::new(&it.host, it.port.try_into().ok()?)))
                 });
-                return Ok(brokers.collect());
+                let brokers = brokers.collect();
+                return Ok((response.cluster_id, brokers));
             }
             Err(error) => failure = error,
         }
@@ -133,8 +134,24 @@ async fn static_min_isr(connector: &Connector, id: i32, at: &Endpoint) -> Result
     value.map(Some).ok_or_else(missing)
 }
 
-/// Connects to a broker, and checks that it belongs to this cluster.
+/// Connects to a broker at the first of its addresses that leads to this cluster.
 pub async fn connect(
+    connector: &Connector,
+    addresses: &[Endpoint],
+    cluster_id: &str,
+    timeout: Duration,
+) -> Result<Connection> {
+    let mut first_failure = None;
+    for endpoint in addresses {
+        match connect_at(connector, endpoint, cluster_id, timeout).await {
+            Ok(connection) => return Ok(connection),
+            Err(error) => first_failure = first_failure.or(Some(error)),
+        }
+    }
+    Err(first_failure.unwrap_or_else(|| ErrorKind::Unreachable.error("the broker has no address")))
+}
+
+async fn connect_at(
     connector: &Connector,
     endpoint: &Endpoint,
     cluster_id: &str,
@@ -143,10 +160,38 @@ pub async fn connect(
     let mut connection = Connection::open_with(connector, endpoint, timeout).await?;
     let response = connection.send(&DescribeClusterRequest::default()).await?;
     check(endpoint, response.error_code)?;
-    match response.cluster_id == cluster_id {
-        true => Ok(connection),
-        false => Err(ErrorKind::Rejected.error(format!("{endpoint} belongs to another cluster"))),
+    if response.cluster_id != cluster_id {
+        return Err(ErrorKind::Rejected.error(format!("{endpoint} belongs to another cluster")));
     }
+    Ok(connection)
+}
+
+/// Asks all these brokers at once for their disks, so that one that hangs delays no other.
+pub async fn describe_each(
+    connector: &Connector,
+    cluster_id: &str,
+    brokers: &[(i32, Vec<Endpoint>)],
+    timeout: Duration,
+) -> Vec<(i32, Result<DescribeLogDirsResponse>)> {
+    let mut requests = JoinSet::new();
+    for (id, addresses) in brokers.iter().cloned() {
+        let connector = connector.clone();
+        let cluster_id = cluster_id.to_owned();
+        requests.spawn(async move {
+            match connect(&connector, &addresses, &cluster_id, timeout).await {
+                Ok(mut connection) => (id, describe(&mut connection).await),
+                Err(error) => (id, Err(error)),
+            }
+        });
+    }
+    requests.join_all().await
+}
+
+/// Whether a broker resumes a partition's retention after a cancelled copy between directories.
+/// Kafka 4.2 has that fix (KAFKA-19458), and is the first release with version 11 of ListOffsets.
+pub fn resumes_retention(connection: &Connection) -> bool {
+    const LIST_OFFSETS: i16 = 2;
+    connection.versions().of(LIST_OFFSETS).is_some_and(|(_, newest)| newest >= 11)
 }
 
 /// Asks a broker for its disks. It needs DESCRIBE on the cluster.

@@ -7,11 +7,14 @@
 mod disks;
 mod executor;
 mod heal;
+mod kind;
 mod layout;
 mod moves;
 mod progress;
+mod reading;
 mod readings;
 pub(crate) mod requests;
+mod selection;
 mod sizes;
 mod space;
 mod stored;
@@ -30,12 +33,15 @@ pub use self::disks::{Disks, Fill, Name};
 use self::executor::Executor;
 use self::heal::Healer;
 pub use self::heal::Memory;
+pub use self::kind::Kind;
 pub use self::layout::{hold, layout};
 pub use self::moves::{Move, Stage};
 pub use self::progress::{can_finish, concurrency};
+pub use self::reading::{Addresses, Attempts, Listeners, Origin, READ_TIMEOUT, Reading};
 use self::readings::Readings;
 pub use self::readings::{DiskReader, Inquiry};
-pub use self::sizes::{Placement, Placements, Sizes, arrivals};
+pub use self::selection::{Selection, min_isr};
+pub use self::sizes::{Placement, Placements, PlanError, Sizes, arrivals};
 pub use self::stored::{RATE, State, StoredPlan, THROTTLED, config_record, is_plan_key};
 use crate::audit::audit;
 use crate::brokers::Brokers;
@@ -93,7 +99,7 @@ impl Balancer {
             audit!(
                 turn,
                 plan = plan.id,
-                kind = plan.kind,
+                kind = plan.kind.name(),
                 moves = plan.moves.len(),
                 "storing a plan of moves"
             );
@@ -122,41 +128,74 @@ impl Balancer {
         latest: &Metadata,
         census: &Census,
     ) -> DescribedPlan {
-        let mut plan = self.executor.as_ref().map(|it| it.status.clone()).unwrap_or_default();
+        let executor = self.executor.as_ref();
+        let mut plan = executor.map(|executor| executor.status.clone()).unwrap_or_default();
         let Memory { displaced, resume, .. } = Memory::read(latest);
-        let resumed =
-            resume.map(|it| it.brokers).filter(|_| self.healer.due.is_some()).unwrap_or_default();
+        // Only healing resumes a drain.
+        let resumed = match resume {
+            Some(drain) if self.healer.is_enabled() => drain.brokers,
+            _ => BTreeSet::new(),
+        };
         let mut problems = Vec::from_iter(self.healer.problems());
-        if self.executor.is_some() {
+        let mut unread = None;
+        if self.healer.is_enabled() {
+            problems.extend(self.readings.unusable());
+            unread = self.readings.by_counts();
+        }
+        if executor.is_some() {
             plan.notes = problems;
+            unread = self.readings.unchecked();
         } else {
-            problems.extend(self.draining.iter().find_map(|id| {
-                let replicas = census.broker(*id).map(|it| it.replicas).filter(|it| *it > 0)?;
-                let reason = match resumed.contains(id) {
-                    true => format!("its drain cannot resume: {}", self.healer.drain_failure.as_ref()?),
-                    false => "no plan empties it".to_owned(),
-                };
-                Some(format!("broker {id} is draining (replicas: {replicas}), but {reason}; run `quorate broker drain {id}` or `quorate broker undrain {id}`"))
-            }));
+            problems.extend(self.describe_idle_drain(census, &resumed));
             plan.problem = problems.join("; also, ");
         }
-        for (kind, id) in displaced.iter().filter_map(|it| it.split_once(':')) {
-            let is_resumed = kind == "heal"
-                || (kind == "drain" && (plan.kind == kind && plan.id != id || !resumed.is_empty()));
+        for (kind, id) in &displaced {
+            let has_new_drain = executor.is_some_and(|executor| {
+                executor.plan.kind == Kind::Drain && executor.plan.id != *id
+            });
+            let is_resumed = match kind {
+                Kind::Heal => true,
+                Kind::Drain => has_new_drain || !resumed.is_empty(),
+                _ => false,
+            };
             let step = if is_resumed {
                 "the controller plans it again"
             } else {
                 "repeat its command if you still need it"
             };
-            plan.notes.push(format!("healing has cancelled plan {id} ({kind}); {step}"));
+            plan.notes.push(format!("healing has cancelled plan {id} ({}); {step}", kind.name()));
         }
-        if self.executor.is_some() || !plan.problem.is_empty() {
-            plan.notes.extend(self.readings.unchecked());
-            plan.notes.extend(self.readings.refusing(now).take(1).map(|id| format!("broker {id} chooses its log directories itself; the controller needs ALTER on the cluster for that")));
+        plan.notes.extend(unread);
+        if (executor.is_some() || !plan.problem.is_empty())
+            && let Some(id) = self.readings.refusing(now).next()
+        {
+            plan.notes.push(format!(
+                "broker {id} chooses its log directories itself; the controller needs ALTER on the \
+                 cluster for that"
+            ));
         }
         plan.notes.extend(self.healer.note());
         plan.max_version = 2;
         plan
+    }
+
+    /// Names a draining broker that has replicas, although no plan is stored.
+    fn describe_idle_drain(&self, census: &Census, resumed: &BTreeSet<i32>) -> Option<String> {
+        self.draining.iter().find_map(|id| {
+            let replicas = census.broker(*id)?.replicas;
+            if replicas == 0 {
+                return None;
+            }
+            let reason = if resumed.contains(id) {
+                format!("its drain cannot resume: {}", self.healer.drain_failure.as_ref()?)
+            } else {
+                "no plan empties it".to_owned()
+            };
+            Some(format!(
+                "broker {id} is draining (replicas: {replicas}), but {reason}; run `quorate broker \
+                 drain {id}` or `quorate broker undrain {id}`"
+            ))
+        })
     }
 
     pub(crate) fn alarm(&self) -> Option<DescribedAlarm> {
@@ -180,10 +219,12 @@ impl Balancer {
         if self.deadline().is_none_or(|due| turn.now() < due) {
             return Ok(());
         }
-        let executor = self.executor.as_ref().filter(|it| it.needs_sizes(turn));
-        if executor.is_some() || self.healer.needs_sizes {
+        let needs_sizes = self.needs_sizes(turn);
+        self.readings.set_needed(needs_sizes);
+        if needs_sizes || self.healer.is_enabled() {
+            let claims = self.executor.as_ref().map(|executor| &executor.claims);
             self.readings
-                .poll(turn, |id| executor.map(|it| it.claims.choices(id)).unwrap_or_default());
+                .poll(turn, |id| claims.map(|claims| claims.choices(id)).unwrap_or_default());
         }
         if let Some(executor) = self.executor.as_mut().filter(|it| it.due <= turn.now())
             && executor.step(turn, brokers, &self.readings)?
@@ -200,10 +241,15 @@ impl Balancer {
                 self.on_configs_changed(turn);
             }
         }
-        if !self.healer.needs_sizes && self.executor.as_ref().is_none_or(|it| !it.needs_sizes(turn))
-        {
-            self.readings.rest();
+        // Without a plan or healing, no further step would free the sizes.
+        if !self.needs_sizes(turn) {
+            self.readings.set_needed(false);
         }
         Ok(())
+    }
+
+    fn needs_sizes(&self, turn: &Turn<'_, '_>) -> bool {
+        let executor = self.executor.as_ref();
+        self.healer.needs_sizes || executor.is_some_and(|executor| executor.needs_sizes(turn))
     }
 }

@@ -1,8 +1,10 @@
 //! Chooses the copy from which an offline partition comes back.
 
 use quorate_admin::join_ids;
-use quorate_admin::log_ends::Name;
+use quorate_admin::log_ends::{LogEnd, Name, Refusal, Reported};
+use quorate_core::message::ErrorCode;
 use quorate_metadata::{BROKER_RESOURCE, Metadata, NO_LEADER, Partition, PartitionId};
+use quorate_server::balance::Reading;
 use quorate_server::is_replica_lost;
 use quorate_wire::message::DEMOTED_CONFIG;
 use serde::Serialize;
@@ -37,12 +39,14 @@ pub struct Election {
 pub struct Replica {
     /// The broker id.
     pub broker: i32,
-    /// The leader epoch of its last record.
+    /// The leader epoch of its last record, if the broker still has that record.
     pub epoch: Option<i32>,
     /// Its end offset.
     pub log_end: Option<i64>,
-    /// The reason why these are not known.
+    /// The reason why its end is not known.
     pub error: Option<String>,
+    /// Whether that may pass, so that the copy cannot be given up.
+    pub is_temporary: bool,
     /// Whether it is in the ISR or the ELR, or is the last known leader.
     pub was_in_sync: bool,
     #[serde(skip)]
@@ -62,15 +66,20 @@ struct Standing {
 impl Standing {
     fn of(metadata: &Metadata, partition: Partition<'_>, id: i32) -> Standing {
         let (broker, lists) = (metadata.broker(id), candidates(partition));
-        let demoted = metadata.config(BROKER_RESOURCE, &id.to_string(), DEMOTED_CONFIG);
         Standing {
             broker_epoch: broker.map(|it| it.epoch()),
             can_lead: broker.is_some_and(|it| it.is_active())
                 && !is_replica_lost(metadata, partition, id),
-            is_demoted: demoted.is_some_and(|it| it.trim().eq_ignore_ascii_case("true")),
+            is_demoted: is_demoted(metadata, id),
             has_claim: lists.iter().find(|it| !it.is_empty()).is_some_and(|it| it.contains(&id)),
         }
     }
+}
+
+/// Returns whether an operator has demoted a broker.
+pub fn is_demoted(metadata: &Metadata, broker: i32) -> bool {
+    let value = metadata.config(BROKER_RESOURCE, &broker.to_string(), DEMOTED_CONFIG);
+    value.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
 }
 
 fn candidates(partition: Partition<'_>) -> [&[i32]; 3] {
@@ -82,21 +91,67 @@ pub fn name(metadata: &Metadata, id: PartitionId) -> Name {
     (metadata.topic(id.topic).map_or("", |it| it.name()).to_owned(), id.index)
 }
 
+/// Decides whether waiting can help against a broker's refusal. `docs/operating/maintenance.md`
+/// lists the errors that these requests can return.
+pub fn classify(result: Reported<LogEnd>) -> Reading<LogEnd> {
+    const CORRUPT_MESSAGE: ErrorCode = ErrorCode(2);
+    match result {
+        Ok(end) => Reading::Known(end),
+        Err(Refusal::Error(ErrorCode::KAFKA_STORAGE_ERROR)) => {
+            Reading::Unreadable(format!("{}: its directory has failed", ErrorCode::KAFKA_STORAGE_ERROR))
+        }
+        Err(Refusal::Error(CORRUPT_MESSAGE)) => Reading::Unreadable("its log is corrupt".to_owned()),
+        // The broker has not applied the metadata yet, or the error says nothing about the copy.
+        Err(Refusal::Error(code)) => Reading::Unavailable(code.to_string()),
+        Err(Refusal::Incomplete) => Reading::Unavailable("the broker has omitted it".to_owned()),
+        Err(Refusal::Throttled) => Reading::Unavailable(
+            "a quota throttles the command; raise consumer_byte_rate or request_percentage for its \
+             user or client id"
+                .to_owned(),
+        ),
+    }
+}
+
+impl Replica {
+    fn new(
+        metadata: &Metadata,
+        partition: Partition<'_>,
+        broker: i32,
+        reading: Reading<LogEnd>,
+    ) -> Replica {
+        let mut copy = Replica {
+            broker,
+            was_in_sync: candidates(partition).iter().any(|ids| ids.contains(&broker)),
+            standing: Standing::of(metadata, partition, broker),
+            ..Replica::default()
+        };
+        match reading {
+            Reading::Known(end) => {
+                copy.epoch = end.epoch;
+                copy.log_end = Some(end.offset);
+            }
+            Reading::Unavailable(reason) => {
+                copy.error = Some(reason);
+                // The log may already say that its directory has failed.
+                copy.is_temporary = !is_replica_lost(metadata, partition, broker);
+            }
+            Reading::Unreadable(reason) => copy.error = Some(reason),
+        }
+        copy
+    }
+}
+
 impl Election {
-    /// `read` returns the epoch and the log end of a broker's copy. The operator has given up the
-    /// copies of `given_up` that cannot be read, and chooses `from` where no copy is clearly the best.
+    /// `read` returns the end of a broker's copy. The operator has given up the unreadable copies of
+    /// `given_up`, and chooses `from` where no copy is clearly the best.
     pub fn new(
         metadata: &Metadata,
         partition: Partition<'_>,
-        read: impl Fn(i32) -> Result<(i32, i64), String>,
+        read: impl Fn(i32) -> Reading<LogEnd>,
         (given_up, from): (&[i32], Option<i32>),
     ) -> Election {
-        let copies = Vec::from_iter(partition.replicas().iter().map(|&broker| {
-            let (end, standing) = (read(broker), Standing::of(metadata, partition, broker));
-            let (epoch, log_end) = end.clone().ok().unzip();
-            let was_in_sync = candidates(partition).iter().any(|it| it.contains(&broker));
-            Replica { broker, epoch, log_end, error: end.err(), was_in_sync, standing }
-        }));
+        let copy = |broker: &i32| Replica::new(metadata, partition, *broker, read(*broker));
+        let copies = Vec::from_iter(partition.replicas().iter().map(copy));
         let choice = match partition.is_reassigning() {
             true => Err("it is being reassigned; cancel that first".to_owned()),
             false => choose(&copies, given_up, from),
@@ -139,33 +194,63 @@ fn first_available(copies: &[Replica]) -> Option<i32> {
     copies.iter().find(|it| it.standing.can_lead).map(|it| it.broker)
 }
 
+/// Returns the copy that loses the fewest acknowledged messages, among at least one that was read.
+fn best_copy<'a>(read: &[&'a Replica], from: Option<i32>) -> Result<&'a Replica, String> {
+    // Among equal copies, this takes the first that the controller would elect.
+    let preference = |copy: &Replica| (copy.standing.can_lead, !copy.standing.is_demoted);
+    let all = || read.iter().rev().copied();
+    let latest = all().max_by_key(|copy| (copy.epoch, copy.log_end, preference(copy)));
+    let longest = all().max_by_key(|copy| (copy.log_end, copy.epoch, preference(copy)));
+    let (latest, longest) = latest.zip(longest).expect("a copy was read");
+    // An epoch that is not known may be the latest, so only its log end speaks against such a copy.
+    let is_undated = |copy: &Replica| copy.epoch.is_none();
+    let is_best = |copy: &&Replica| {
+        copy.log_end == longest.log_end && (is_undated(copy) || copy.epoch == latest.epoch)
+    };
+    if let Some(best) = all().filter(is_best).max_by_key(|copy| (preference(copy), copy.epoch)) {
+        return Ok(best);
+    }
+    // A copy that is neither later nor longer than another has nothing in its favour.
+    let is_choice = |copy: &Replica| {
+        let is_equal =
+            copy.log_end == latest.log_end && (is_undated(copy) || copy.epoch == latest.epoch);
+        is_equal || copy.log_end > latest.log_end
+    };
+    if let Some(chosen) = all().find(|copy| Some(copy.broker) == from && is_choice(copy)) {
+        return Ok(chosen);
+    }
+    Err(match all().find(|copy| is_undated(copy) && copy.log_end > latest.log_end) {
+        Some(undated) => format!(
+            "the copies have diverged, and the epoch of broker {} is not known; choose one with --from",
+            undated.broker
+        ),
+        None => format!(
+            "broker {} has the longer log, but broker {} has the later epoch, and so probably the \
+             acknowledged messages; choose one with --from",
+            longest.broker, latest.broker
+        ),
+    })
+}
+
 fn choose(copies: &[Replica], given_up: &[i32], from: Option<i32>) -> Result<i32, String> {
-    let (read, unread): (Vec<_>, Vec<_>) = copies.iter().partition(|it| it.error.is_none());
-    let rank =
-        |it: &&&Replica| (it.epoch, it.log_end, it.standing.can_lead, !it.standing.is_demoted);
-    let mut best =
-        read.iter().rev().max_by_key(rank).ok_or("no copy can be read; start its brokers")?;
-    if unread.iter().any(|it| !given_up.contains(&it.broker)) {
+    if let Some(copy) = copies.iter().find(|copy| copy.is_temporary) {
         return Err(format!(
-            "a copy that cannot be read may have more messages; bring it back, or pass --give-up {}",
-            join_ids(unread.iter().map(|it| it.broker)).replace(' ', "")
+            "broker {} runs, and its copy may be the best, but was not read; remove the cause below, \
+             and repeat the command",
+            copy.broker
         ));
     }
-    if let Some(longer) = read.iter().find(|it| it.log_end > best.log_end) {
-        // A copy that is neither later nor longer than another has nothing in its favour.
-        let is_choice = |it: &&&Replica| {
-            Some(it.broker) == from
-                && (it.log_end > best.log_end
-                    || (it.epoch, it.log_end) == (best.epoch, best.log_end))
-        };
-        best = read.iter().find(is_choice).ok_or_else(|| {
-            format!(
-                "broker {} has the longer log, but broker {} has the later epoch, and so probably \
-                 the acknowledged messages; choose one with --from",
-                longer.broker, best.broker
-            )
-        })?;
+    let (read, unread): (Vec<_>, Vec<_>) = copies.iter().partition(|copy| copy.error.is_none());
+    if read.is_empty() {
+        return Err("no copy can be read; start its brokers".to_owned());
     }
+    if unread.iter().any(|copy| !given_up.contains(&copy.broker)) {
+        return Err(format!(
+            "a copy that cannot be read may have more messages; bring it back, or pass --give-up {}",
+            join_ids(unread.iter().map(|copy| copy.broker)).replace(' ', "")
+        ));
+    }
+    let best = best_copy(&read, from)?;
     let (id, mut others) = (best.broker, copies.iter().filter(|it| it.standing.can_lead));
     if !best.standing.can_lead {
         return Err(format!(
@@ -217,6 +302,41 @@ mod tests {
         let chosen = [None, Some(1), Some(2), Some(3)].map(|from| choose(&forked, &[], from).ok());
         assert_eq!(chosen, [None, Some(1), Some(2), None]);
         assert!(choose(&copies(&[(0, -1)]), &[1], None).is_err());
+    }
+
+    #[test]
+    fn a_temporary_error_never_justifies_giving_up_a_copy() {
+        let mut all = copies(&[(0, 100), (0, -1), (0, -1)]);
+        all[1].is_temporary = true;
+        for given_up in [&[][..], &[3], &[2, 3]] {
+            assert!(!choose(&all, given_up, Some(1)).unwrap_err().contains("--give-up"));
+        }
+        let is_permanent =
+            |code| matches!(classify(Err(Refusal::Error(ErrorCode(code)))), Reading::Unreadable(_));
+        assert_eq!(Vec::from_iter((-1..140).filter(|code| is_permanent(*code))), [2, 56]);
+        for refusal in [Refusal::Throttled, Refusal::Incomplete] {
+            assert!(matches!(classify(Err(refusal)), Reading::Unavailable(_)));
+        }
+    }
+
+    #[test]
+    fn a_copy_without_a_known_epoch_is_compared_by_its_log_end() {
+        const UNKNOWN: i32 = 99;
+        for (ends, from, expected) in [
+            (&[(5, 100), (UNKNOWN, 200)][..], None, Some(2)),
+            (&[(5, 200), (UNKNOWN, 100)], None, Some(1)),
+            (&[(UNKNOWN, 200), (5, 200)], None, Some(2)),
+            (&[(UNKNOWN, 100), (UNKNOWN, 200)], Some(1), Some(2)),
+            (&[(0, 400), (1, 200), (UNKNOWN, 300)], None, None),
+            (&[(0, 400), (1, 200), (UNKNOWN, 300)], Some(3), Some(3)),
+            (&[(0, 400), (1, 200), (UNKNOWN, 100)], Some(3), None),
+        ] {
+            let mut all = copies(ends);
+            for copy in &mut all {
+                copy.epoch.take_if(|epoch| *epoch == UNKNOWN);
+            }
+            assert_eq!(choose(&all, &[], from).ok(), expected, "{ends:?}");
+        }
     }
 
     #[test]

@@ -1,18 +1,19 @@
 //! Decides which partitions a command may move, and what the operator must know first.
 
+#[doc(hidden)]
+pub mod copying;
 pub mod directories;
 pub mod risks;
 
 use std::collections::BTreeMap;
 
 use quorate_metadata::{BROKER_RESOURCE, Metadata, TOPIC_RESOURCE};
-use quorate_server::balance::planner::{BrokerState, Layout};
-use quorate_server::balance::{RATE, THROTTLED, hold, layout};
+use quorate_server::balance::planner::{BrokerState, Layout, Partition};
+use quorate_server::balance::{Kind, RATE, Selection, THROTTLED, hold, layout};
 use quorate_server::format_registered;
 
 use crate::ErrorKind::Invalid;
 use crate::Result;
-use crate::stopping::min_isr;
 
 /// The purpose of a plan.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +36,17 @@ impl<'a> Task<'a> {
             Task::Repair => "repair",
             Task::Drain(_) => "drain",
             Task::Factor(..) => "replicas",
+        }
+    }
+
+    /// The same as [`Task::name`], for the stored plan.
+    #[doc(hidden)]
+    pub fn kind(self) -> Kind {
+        match self {
+            Task::Rebalance => Kind::Rebalance,
+            Task::Repair => Kind::Repair,
+            Task::Drain(_) => Kind::Drain,
+            Task::Factor(..) => Kind::Replicas,
         }
     }
 
@@ -82,55 +94,15 @@ impl<'a> Task<'a> {
             layout.replication_factors = topics.iter().map(|name| (name.clone(), factor)).collect();
         }
 
-        let (mut busy, mut narrow, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
-        let mut blocked = BTreeMap::new();
-        for it in &mut layout.partitions {
-            let old = it.replicas.len();
-            let new = layout.replication_factors.get(&*it.topic).copied().unwrap_or(old);
-            let (is_selected, is_required) = match self {
-                Task::Rebalance | Task::Repair => (true, false),
-                Task::Drain(ids) => (it.replicas.iter().any(|id| ids.contains(id)), true),
-                Task::Factor(..) => (old != new, true),
-            };
-            let (name, factor) = (|| format!("{}-{}", it.topic, it.partition), old.min(new));
-            if !is_selected || it.pinned {
-                busy.extend(is_selected.then(name));
-                it.pinned = true;
-                continue;
-            }
-            let mut held = layout.brokers.iter().filter(|it| it.state == BrokerState::Held);
-            if new < old
-                && let Some(broker) = held.find(|broker| it.replicas.contains(&broker.id))
-            {
-                return Err(Invalid
-                    .error(format!("{} would lose a working replica, and keep that on the fenced, cordoned or impaired broker {}", name(), broker.id))
-                    .next("start, uncordon or drain that broker first"));
-            }
-            let mut is_known = true;
-            let minimum = min_isr(metadata, &it.topic, &it.replicas, || {
-                is_known = in_file.is_some();
-                in_file.unwrap_or(1)
-            });
-            unknown.extend((!is_known && factor < 3).then(name));
-            if factor < minimum && is_required {
-                let effect = if new < old {
-                    "would be acknowledged with too few copies"
-                } else {
-                    "would fail during the move"
-                };
-                blocked
-                    .entry(it.topic.clone())
-                    .or_insert_with(|| (name(), factor, minimum, effect));
-            }
-            it.pinned = factor < minimum;
-            narrow.extend(it.pinned.then(name));
+        let selection = self.select(metadata, &mut layout, in_file);
+        check_held(&layout, &selection)?;
+        if matches!(self, Task::Drain(_) | Task::Factor(..)) {
+            check_minimum(&layout, &selection)?;
         }
-        if let Some((topic, (name, factor, minimum, effect))) = blocked.first_key_value() {
-            let topics = Vec::from_iter(blocked.keys().cloned()).join(", ");
-            return Err(Invalid
-                    .error(format!("{name}: the replication factor {factor} is below min.insync.replicas={minimum}, so acks=all writes {effect}; affected topics: {topics}"))
-                    .next(format!("first run `kafka-configs.sh --alter --topic {topic} --add-config min.insync.replicas={factor}`, and likewise for any others. If a reconciler such as Strimzi's topic operator manages the topics, change its resources instead")));
-        }
+        let name = |index: &usize| partition_name(&layout.partitions[*index]);
+        let busy = selection.busy.iter().map(name).collect();
+        let narrow = selection.narrow.iter().map(|(index, _)| name(index)).collect();
+        let unknown = selection.assumed.iter().map(name).collect();
 
         let held = layout
             .brokers
@@ -173,6 +145,81 @@ impl<'a> Task<'a> {
         let warnings = lists.into_iter().filter_map(|(names, text)| with_names(text, names));
         Ok((layout, warnings.collect()))
     }
+
+    fn select(self, metadata: &Metadata, layout: &mut Layout, in_file: Option<usize>) -> Selection {
+        match self {
+            Task::Rebalance | Task::Repair => Selection::new(metadata, layout, in_file, |_| true),
+            Task::Drain(brokers) => Selection::for_drain(metadata, layout, brokers, in_file),
+            Task::Factor(..) => {
+                let factors = layout.replication_factors.clone();
+                Selection::new(metadata, layout, in_file, |partition| {
+                    factors
+                        .get(&*partition.topic)
+                        .is_some_and(|new| *new != partition.replicas.len())
+                })
+            }
+        }
+    }
+}
+
+fn partition_name(partition: &Partition) -> String {
+    format!("{}-{}", partition.topic, partition.partition)
+}
+
+fn new_factor(layout: &Layout, partition: &Partition) -> usize {
+    layout.replication_factors.get(&*partition.topic).copied().unwrap_or(partition.replicas.len())
+}
+
+/// Refuses to lower a factor at the cost of a working replica.
+fn check_held(layout: &Layout, selection: &Selection) -> Result<()> {
+    let movable = layout.partitions.iter().filter(|partition| !partition.pinned);
+    let narrow = selection.narrow.iter().map(|(index, _)| &layout.partitions[*index]);
+    for partition in movable.chain(narrow) {
+        if new_factor(layout, partition) >= partition.replicas.len() {
+            continue;
+        }
+        let mut held = layout.brokers.iter().filter(|broker| broker.state == BrokerState::Held);
+        if let Some(broker) = held.find(|broker| partition.replicas.contains(&broker.id)) {
+            return Err(Invalid
+                .error(format!(
+                    "{} would lose a working replica, and keep that on the fenced, cordoned or \
+                     impaired broker {}",
+                    partition_name(partition),
+                    broker.id
+                ))
+                .next("start, uncordon or drain that broker first"));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a task that must move a partition with fewer replicas than its minimum ISR.
+fn check_minimum(layout: &Layout, selection: &Selection) -> Result<()> {
+    let mut by_topic = BTreeMap::new();
+    for (index, minimum) in &selection.narrow {
+        let partition = &layout.partitions[*index];
+        by_topic.entry(&*partition.topic).or_insert((partition, minimum));
+    }
+    let Some((topic, (partition, minimum))) = by_topic.first_key_value() else { return Ok(()) };
+    let old = partition.replicas.len();
+    let factor = new_factor(layout, partition).min(old);
+    let effect = if factor < old {
+        "would be acknowledged with too few copies"
+    } else {
+        "would fail during the move"
+    };
+    let name = partition_name(partition);
+    let topics = Vec::from_iter(by_topic.keys().copied()).join(", ");
+    Err(Invalid
+        .error(format!(
+            "{name}: the replication factor {factor} is below min.insync.replicas={minimum}, so \
+             acks=all writes {effect}; affected topics: {topics}"
+        ))
+        .next(format!(
+            "first run `kafka-configs.sh --alter --topic {topic} --add-config \
+             min.insync.replicas={factor}`, and likewise for any others. If a reconciler such as \
+             Strimzi's topic operator manages the topics, change its resources instead"
+        )))
 }
 
 /// Returns a warning with the first names, unless there are none.

@@ -1,7 +1,7 @@
 //! The partitions, and the quorum, that would stop taking writes without some brokers.
 
 use quorate_admin::Voters;
-use quorate_metadata::{BROKER_RESOURCE, Metadata, NO_LEADER, TOPIC_RESOURCE};
+use quorate_metadata::{Metadata, NO_LEADER};
 use quorate_server::is_replica_lost;
 use serde::Serialize;
 
@@ -94,16 +94,9 @@ pub fn min_isr(
     metadata: &Metadata,
     topic: &str,
     replicas: &[i32],
-    mut in_file: impl FnMut() -> usize,
+    in_file: impl FnMut() -> usize,
 ) -> usize {
-    let get =
-        |kind, name: &str| metadata.config(kind, name, "min.insync.replicas")?.trim().parse().ok();
-    let of_broker = |id: &i32| {
-        get(BROKER_RESOURCE, &id.to_string())
-            .or_else(|| get(BROKER_RESOURCE, ""))
-            .unwrap_or_else(&mut in_file)
-    };
-    get(TOPIC_RESOURCE, topic).or_else(|| replicas.iter().map(of_broker).max()).unwrap_or(1).max(1)
+    quorate_server::balance::min_isr(metadata, topic, replicas, in_file)
 }
 
 impl Impact {

@@ -7,14 +7,12 @@ use std::sync::mpsc::{Receiver, SendError, Sender, channel};
 use std::time::Duration;
 
 use quorate_admin::{Connection, Connector, Endpoint, log_dirs};
-use quorate_controller::balance::{DiskReader, Inquiry};
+use quorate_controller::balance::{DiskReader, Inquiry, READ_TIMEOUT};
 use tracing::warn;
 
 use crate::load_connector;
 
 const IDLE: Duration = Duration::from_secs(30);
-const TIMEOUT: Duration = Duration::from_secs(10);
-const MAX_LISTENERS: usize = 4;
 
 /// `file` is `quorate.broker.client.config`. Each connection reads it again.
 pub(crate) fn new(file: Option<PathBuf>) -> DiskReader {
@@ -23,7 +21,7 @@ pub(crate) fn new(file: Option<PathBuf>) -> DiskReader {
     }
     let mut threads = BTreeMap::<i32, Sender<Inquiry>>::new();
     Box::new(move |inquiry| {
-        let thread = threads.entry(inquiry.broker.broker_id).or_insert_with(|| channel().0);
+        let thread = threads.entry(inquiry.broker_id).or_insert_with(|| channel().0);
         if let Err(SendError(inquiry)) = thread.send(inquiry) {
             let ((sender, inquiries), file) = (channel(), file.clone());
             *thread = sender;
@@ -44,7 +42,7 @@ fn serve(file: Option<&Path>, inquiries: &Receiver<Inquiry>) -> std::io::Result<
     let (runtime, mut open) =
         (tokio::runtime::Builder::new_current_thread().enable_all().build()?, None);
     while let Ok(inquiry) = inquiries.recv_timeout(IDLE) {
-        let epoch = inquiry.broker.broker_epoch;
+        let epoch = inquiry.broker_epoch;
         let result = runtime.block_on(async {
             let mut connection = match open.take().filter(|(of, _)| *of == epoch) {
                 Some((_, connection)) => connection,
@@ -62,21 +60,18 @@ fn serve(file: Option<&Path>, inquiries: &Receiver<Inquiry>) -> std::io::Result<
     Ok(())
 }
 
-/// Tries the listeners that have the client's security protocol.
+/// Tries the broker's own listeners that have the client's security protocol.
 async fn connect(file: Option<&Path>, inquiry: &Inquiry) -> Result<Connection, String> {
     let connector = match file {
         Some(file) => load(file)?,
         None if inquiry.may_probe => Connector::plaintext(),
         None => return Err("probes are off, and the controller has no client file".to_owned()),
     };
-    let (protocol, mut failure) = (connector.protocol(), None);
-    let listeners =
-        inquiry.broker.end_points.iter().filter(|it| it.security_protocol == protocol.code());
-    for at in listeners.take(MAX_LISTENERS).map(|it| Endpoint::new(&it.host, it.port)) {
-        match log_dirs::connect(&connector, &at, &inquiry.cluster_id, TIMEOUT).await {
-            Ok(connection) => return Ok(connection),
-            Err(error) => failure = failure.or(Some(error.message().to_owned())),
-        }
-    }
-    Err(failure.unwrap_or(format!("it has no {protocol} listener")))
+    let protocol = connector.protocol();
+    let usable = inquiry.listeners.with_protocol(protocol.code(), &protocol.to_string())?;
+    let addresses =
+        Vec::from_iter(usable.into_iter().map(|(host, port)| Endpoint::new(host, port)));
+    log_dirs::connect(&connector, &addresses, &inquiry.cluster_id, READ_TIMEOUT)
+        .await
+        .map_err(|error| error.message().to_owned())
 }

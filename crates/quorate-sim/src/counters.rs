@@ -209,6 +209,7 @@ counters! {
     IsolatedReplaced "impaired: isolated leader replaced";
     CopyStarted "disks: copy started";
     HeldForSpace "disks: move held for space";
+    ReceiverAvoided "disks: move beside a stalled or unreadable broker";
     PlanStored "moves: plan stored";
     HealingStarted "moves: healing started";
     PlanFinished "moves: plan finished";

@@ -140,6 +140,8 @@ pub(crate) struct Target {
     pub(crate) controllers: Vec<Endpoint>,
     pub(crate) connector: Connector,
     pub(crate) brokers: Brokers,
+    /// The controllers are from a variable or a file, and `--bootstrap-server` may mean others.
+    pub(crate) are_defaults: bool,
 }
 
 /// The source of the controllers, if a command has `--bootstrap-server` and also a default for them.
@@ -187,6 +189,7 @@ impl Bootstrap<'_> {
                 }
             }
         }
+        let are_defaults = self.controllers.is_empty() && !controllers.is_empty();
         if let Some(config) = config.filter(|_| controllers.is_empty() && !has_brokers) {
             brokers.bootstrap_server.extend(config.brokers()?.iter().map(Endpoint::to_string));
         }
@@ -205,7 +208,7 @@ impl Bootstrap<'_> {
                      name a broker with --bootstrap-server"
                 )));
         }
-        Ok(Target { controllers, connector, brokers })
+        Ok(Target { controllers, connector, brokers, are_defaults })
     }
 
     /// Returns whether no flag or variable says anything about a connection.

@@ -5,7 +5,7 @@ mod addresses;
 mod brokers;
 mod interrupted;
 mod majority;
-mod power_cut;
+pub(crate) mod power_cut;
 mod remote;
 mod restore;
 mod retention;

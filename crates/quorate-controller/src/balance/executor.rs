@@ -3,7 +3,9 @@
 //! A pass admits moves, and their throttles are written after it. The next pass starts them,
 //! because a broker applies partitions before configs if it gets both at once.
 
+mod admission;
 mod visit;
+mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -16,8 +18,8 @@ use quorate_wire::codec::MAX_STRING_LEN;
 use quorate_wire::message::DescribedPlan;
 use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
 
-use self::visit::History;
-use super::progress::Progress;
+use self::visit::{History, Surroundings};
+use super::progress::{Progress, Wait};
 use super::readings::Readings;
 use super::space::Claims;
 use super::{Move, RATE, State, StoredPlan, config_record};
@@ -25,6 +27,7 @@ use crate::audit::audit;
 use crate::brokers::Brokers;
 use crate::describe_brokers::count;
 use crate::error::ApiError;
+use crate::health::Judge;
 use crate::partitions::Updater;
 use crate::turn::Turn;
 
@@ -75,6 +78,8 @@ pub(super) struct Executor {
     /// The topics whose throttle lists must be checked.
     outdated: BTreeSet<Uuid>,
     advanced_at: Instant,
+    /// The receivers that moves wait for, and since when.
+    absent_since: BTreeMap<i32, Instant>,
 }
 
 impl Executor {
@@ -94,6 +99,7 @@ impl Executor {
             elects_from,
             outdated: BTreeSet::new(),
             advanced_at: turn.now(),
+            absent_since: BTreeMap::new(),
             plan,
         };
         executor.publish(turn);
@@ -130,6 +136,12 @@ impl Executor {
     /// Whether it is blocked because it copies to this broker, which a new plan would avoid.
     pub(super) fn waits_for_receiver(&self, broker: i32) -> bool {
         self.is_blocked_by(broker) && self.previous.absent_receivers.contains(&broker)
+    }
+
+    /// If the plan can do nothing more without a receiver, returns since when that has been absent.
+    pub(super) fn blocked_since(&self) -> Option<Instant> {
+        let blocking = self.absent_since.iter().filter(|(id, _)| self.is_blocked_by(**id));
+        blocking.map(|(_, since)| *since).min()
     }
 
     /// Whether the plan advances, and has only necessary moves.
@@ -200,7 +212,11 @@ impl Executor {
         }
         self.pass.count_active(turn.latest(), self.active.values().map(|it| &it.1));
         let mut updater = Updater::new(turn, brokers.removals());
-        moves.clone().for_each(|index| self.visit(turn, brokers, readings, &mut updater, index));
+        let judge = Judge::of_active(turn, brokers);
+        let surroundings = Surroundings { turn, brokers, judge: &judge, readings };
+        for index in moves.clone() {
+            self.visit(surroundings, &mut updater, index);
+        }
         let records = updater.into_records();
         brokers.append(turn, records)?;
         if moves.end == self.plan.moves.len() {
@@ -267,26 +283,35 @@ impl Executor {
         } else {
             Phase::CleaningUp
         };
+        self.absent_since.retain(|id, _| pass.absent_receivers.contains(id));
+        for id in &pass.absent_receivers {
+            self.absent_since.entry(*id).or_insert(turn.now());
+        }
         self.previous = pass;
         self.publish(turn);
     }
 
+    /// Describes the wait that needs an operator, if there is one.
+    fn stall(&self, now: Instant) -> Option<&str> {
+        let pass = &self.previous;
+        if now.since(self.advanced_at) > STALLED_AFTER {
+            let obstacle = pass.describe_wait(|wait| wait != Wait::Turn);
+            return obstacle.or_else(|| pass.describe_wait(|wait| wait == Wait::Turn));
+        }
+        if pass.advances || pass.frees_space {
+            return None;
+        }
+        // These waits rarely end by themselves.
+        pass.describe_wait(|wait| matches!(wait, Wait::Disk(_) | Wait::Sizes(_)))
+    }
+
     fn publish(&mut self, turn: &Turn<'_, '_>) {
         let mut status = self.previous.status.clone();
-        let obstacle = status.waits.iter().min_by_key(|it| it.reason == "queued");
-        let stall = obstacle.filter(|_| turn.now().since(self.advanced_at) > STALLED_AFTER);
-        // These waits rarely end without an operator.
-        let is_stuck = !self.previous.advances && !self.previous.frees_space;
-        let stall = stall.or(status
-            .waits
-            .iter()
-            .find(|it| is_stuck && ["disk", "sizes"].contains(&it.reason.as_str())));
+        let stall = self.stall(turn.now());
         let (state, problem) = match (self.state, self.plan.damage) {
             (State::Cancelled, _) => ("cancelling", status.problem.clone()),
             (_, Some(damage)) => ("paused", format!("the plan is damaged: {damage}")),
-            _ if self.is_running(turn) => {
-                ("running", stall.map_or(&status.problem, |it| &it.example).clone())
-            }
+            _ if self.is_running(turn) => ("running", stall.unwrap_or(&status.problem).to_owned()),
             (State::Running { .. }, _) => ("paused", "the plan has expired".to_owned()),
             (State::Paused, _) => ("paused", String::new()),
             (State::Interrupted, _) => {
@@ -300,7 +325,8 @@ impl Executor {
             }
         };
         (status.state, status.problem) = (state.to_owned(), problem);
-        (status.id, status.kind) = (self.plan.id.clone(), self.plan.kind.clone());
+        status.id.clone_from(&self.plan.id);
+        status.kind = self.plan.kind.name().to_owned();
         status.total = count(self.plan.moves.len());
         // An erased rate returns with the last value that this leader has seen.
         let last = Some(self.status.rate.unsigned_abs()).filter(|rate| *rate > 0);

@@ -7,6 +7,7 @@ use quorate_metadata::{Metadata, NO_LEADER, Partition, PartitionId};
 use quorate_wire::message::{DescribedMove, DescribedPlan, DescribedWait};
 
 use super::Move;
+use crate::brokers::Condition;
 use crate::health::partition_name;
 use crate::overview::shorten;
 
@@ -40,7 +41,10 @@ pub(super) enum Wait {
     /// The normal queue.
     Turn,
     Leader,
+    /// For a receiver that is not running, or is closed to new replicas.
     Receiver(i32),
+    /// For a running receiver whose condition lets it receive nothing.
+    Unfit(i32, Condition),
     Isr(i32),
     /// For earlier moves to free the space that the plan counts on.
     Space(i32),
@@ -52,9 +56,64 @@ pub(super) enum Wait {
     Election,
 }
 
+impl Wait {
+    /// The name in RPCs, JSON and metrics.
+    fn code(self) -> &'static str {
+        match self {
+            Wait::Turn => "queued",
+            Wait::Leader => "offline",
+            Wait::Receiver(_) | Wait::Unfit(..) => "receiver",
+            Wait::Isr(_) => "under-replicated",
+            Wait::Space(_) => "space",
+            Wait::Disk(_) => "disk",
+            Wait::Sizes(_) => "sizes",
+            Wait::Deletion(_) => "deletion",
+            Wait::Throttle => "throttle",
+            Wait::Election => "election",
+        }
+    }
+
+    fn broker(self) -> Option<i32> {
+        match self {
+            Wait::Receiver(id) | Wait::Unfit(id, _) | Wait::Isr(id) | Wait::Space(id) => Some(id),
+            Wait::Disk(id) | Wait::Sizes(id) | Wait::Deletion(id) => Some(id),
+            Wait::Turn | Wait::Leader | Wait::Throttle | Wait::Election => None,
+        }
+    }
+
+    /// The words that follow "waits for".
+    fn describe(self, latest: &Metadata) -> String {
+        match self {
+            Wait::Turn => "its turn".to_owned(),
+            Wait::Leader => "a leader".to_owned(),
+            Wait::Receiver(id) => {
+                let state = match latest.broker(id) {
+                    None => "unregistered",
+                    Some(broker) if broker.is_fenced() => "fenced",
+                    Some(broker) if !broker.is_active() => "stopping",
+                    Some(_) => "cordoned or draining",
+                };
+                format!("the {state} broker {id}")
+            }
+            Wait::Unfit(id, condition) => format!("broker {id}, which {}", condition.phrase()),
+            Wait::Isr(id) => format!("the lagging replica on broker {id}"),
+            Wait::Space(id) => format!("free space on broker {id}"),
+            Wait::Disk(id) => format!("free space in a log directory of broker {id}"),
+            Wait::Sizes(id) => format!(
+                "a new plan with sizes, or for the controller to read the disks of broker {id}"
+            ),
+            Wait::Deletion(id) => format!("the deletion of its earlier copy on broker {id}"),
+            Wait::Throttle => "space in the topic's list of throttled followers".to_owned(),
+            Wait::Election => "the election of its preferred leader".to_owned(),
+        }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Progress {
     pub(super) status: DescribedPlan,
+    /// The first wait behind each entry of `status.waits`.
+    waits: Vec<Wait>,
     /// Whether any move has work left.
     pub(super) is_open: bool,
     /// Whether any move is about to start, copies, or is about to end.
@@ -133,12 +192,21 @@ impl Progress {
     /// Whether the remaining moves wait for space that nothing will free, as after a skipped move.
     /// Healing does not wait for a full disk either, because its next plan can use other brokers.
     pub(super) fn lacks_space(&self, heals: bool) -> bool {
+        let is_for_space = |wait: &Wait| match wait {
+            Wait::Space(_) => true,
+            Wait::Disk(_) | Wait::Sizes(_) => heals,
+            _ => false,
+        };
         !self.advances
             && !self.frees_space
-            && !self.status.waits.is_empty()
-            && self.status.waits.iter().all(|it| {
-                it.reason == "space" || (heals && ["disk", "sizes"].contains(&it.reason.as_str()))
-            })
+            && !self.waits.is_empty()
+            && self.waits.iter().all(is_for_space)
+    }
+
+    /// Returns the example of the first wait that passes `test`.
+    pub(super) fn describe_wait(&self, test: impl Fn(Wait) -> bool) -> Option<&str> {
+        let index = self.waits.iter().position(|wait| test(*wait))?;
+        Some(&self.status.waits[index].example)
     }
 
     pub(super) fn add_running(&mut self, latest: &Metadata, it: &Move, age: Duration) {
@@ -173,53 +241,33 @@ impl Progress {
         }
     }
 
-    pub(super) fn add_wait(&mut self, latest: &Metadata, it: &Move, wait: Wait) {
-        let (reason, text, broker) = match wait {
-            Wait::Turn => ("queued", "its turn", None),
-            Wait::Leader => ("offline", "a leader", None),
-            Wait::Receiver(id) => {
-                let text = match latest.broker(id) {
-                    None => "the unregistered broker ",
-                    Some(it) if it.is_fenced() => "the fenced broker ",
-                    Some(it) if !it.is_active() => "the stopping broker ",
-                    Some(_) => "the cordoned or draining broker ",
-                };
-                ("receiver", text, Some(id))
-            }
-            Wait::Isr(id) => ("under-replicated", "the lagging replica on broker ", Some(id)),
-            Wait::Space(id) => ("space", "free space on broker ", Some(id)),
-            Wait::Disk(id) => ("disk", "free space in a log directory of broker ", Some(id)),
-            Wait::Deletion(id) => {
-                ("deletion", "the deletion of its earlier copy on broker ", Some(id))
-            }
-            Wait::Sizes(id) => (
-                "sizes",
-                "a new plan with sizes, or for the controller to read the disks of broker ",
-                Some(id),
-            ),
-            Wait::Throttle => {
-                ("throttle", "space in the topic's list of throttled followers", None)
-            }
-            Wait::Election => ("election", "the election of its preferred leader", None),
-        };
-        for id in it.receivers().filter(|_| it.size > 0 && wait != Wait::Election) {
-            let own = self.largest.entry(id).or_default();
-            own.insert((it.size, it.id));
-            if own.len() > MAX_LARGEST {
-                own.pop_first();
+    pub(super) fn add_wait(&mut self, latest: &Metadata, planned: &Move, wait: Wait) {
+        if planned.size > 0 && wait != Wait::Election {
+            for id in planned.receivers() {
+                let own = self.largest.entry(id).or_default();
+                own.insert((planned.size, planned.id));
+                if own.len() > MAX_LARGEST {
+                    own.pop_first();
+                }
             }
         }
-        self.awaited.extend(broker);
-        self.absent_receivers.extend(broker.filter(|id| wait == Wait::Receiver(*id)));
-        self.awaited.extend(it.from.iter().filter(|_| wait == Wait::Leader));
-        if let Some(known) = self.status.waits.iter_mut().find(|it| it.reason == reason) {
-            known.count += 1;
+        self.awaited.extend(wait.broker());
+        match wait {
+            Wait::Receiver(id) | Wait::Unfit(id, _) => self.absent_receivers.extend([id]),
+            Wait::Leader => self.awaited.extend(&planned.from),
+            _ => {}
+        }
+        assert_eq!(self.waits.len(), self.status.waits.len(), "each reported wait has its cause");
+        if let Some(index) = self.waits.iter().position(|known| known.code() == wait.code()) {
+            self.status.waits[index].count += 1;
             return;
         }
-        let (mut new, broker) =
-            (DescribedWait::default(), broker.map(|id| id.to_string()).unwrap_or_default());
-        (new.reason, new.count) = (reason.to_owned(), 1);
-        new.example = format!("{} waits for {text}{broker}", partition_name(latest, it.id));
-        self.status.waits.push(new);
+        let mut described = DescribedWait::default();
+        described.reason = wait.code().to_owned();
+        described.count = 1;
+        described.example =
+            format!("{} waits for {}", partition_name(latest, planned.id), wait.describe(latest));
+        self.status.waits.push(described);
+        self.waits.push(wait);
     }
 }

@@ -1,4 +1,5 @@
-//! Keeps the brokers' sizes current while the controller heals or runs a plan.
+//! Reads the brokers' disks for the controller: often while it heals or runs a plan, and about once
+//! a minute while healing is only enabled.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,22 +7,22 @@ use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::time::Duration;
 
 use quorate_core::Instant;
-use quorate_metadata::Broker;
 use quorate_wire::message::DescribeLogDirsResponse;
-use quorate_wire::metadata::RegisterBrokerRecord;
 use tracing::warn;
 
 use super::disks::{Disks, Name};
+use super::reading::{Addresses, Attempts, Listeners, Origin, Reading};
 use super::sizes::Sizes;
 use crate::turn::Turn;
 
 /// The pause between two readings of a broker grows with its replicas, and with each failure.
-const PAUSE: Duration = Duration::from_secs(1);
-const REPLICAS_PER_PAUSE: usize = 1000;
-const MAX_PAUSES: usize = 10;
-const MAX_AGE: Duration = Duration::from_secs(15);
-/// The failures in a row after which nothing waits for a broker's first reading.
-const ATTEMPTS: usize = 3;
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+const REPLICAS_PER_SECOND: usize = 1000;
+const MAX_PAUSE: Duration = Duration::from_secs(10);
+/// The pause while nothing needs the sizes. It reveals a wrong client file before healing needs it.
+const RESTING_PAUSE: Duration = Duration::from_secs(45);
+/// A broker opens its listeners only after it is unfenced, so a shorter failure is not reported.
+const REPORTED_AFTER: Duration = Duration::from_secs(20);
 /// Longer than the pause between two attempts at healing, so that the next one knows of it.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(360);
 
@@ -31,17 +32,14 @@ pub type DiskReader = Box<dyn FnMut(Inquiry) + Send>;
 /// The disks, and whether the broker has accepted all choices.
 type Outcome = Result<(Disks, bool), String>;
 
-/// A broker's epoch and its number of working directories. A change of either outdates a reading.
-type Registration = (i64, usize);
-
-fn registration(broker: &Broker) -> Registration {
-    (broker.epoch(), broker.record().log_dirs.len())
-}
-
 /// A request to choose directories on one broker, and then to describe them.
 pub struct Inquiry {
-    /// The broker's registration.
-    pub broker: RegisterBrokerRecord,
+    /// The broker's id.
+    pub broker_id: i32,
+    /// The epoch of its registration.
+    pub broker_epoch: i64,
+    /// Its listeners.
+    pub listeners: Listeners,
     /// The cluster to which the responding broker must belong.
     pub cluster_id: String,
     /// The value of `quorate.broker.probes.enable`.
@@ -56,74 +54,88 @@ impl Inquiry {
     /// Delivers the response, and whether the broker has accepted all choices.
     pub fn finish(self, result: Result<(DescribeLogDirsResponse, bool), String>) {
         let previous = self.previous.as_ref().map(|(disks, age)| (&**disks, *age));
-        drop(self.result.send(result.map(|(it, accepted)| (Disks::new(it, previous), accepted))));
+        let outcome = result.map(|(response, accepted)| (Disks::new(response, previous), accepted));
+        drop(self.result.send(outcome));
     }
-}
-
-#[derive(Clone, Copy)]
-pub(super) enum Reading<'a> {
-    Current(&'a Disks),
-    /// It is expected within seconds.
-    Awaited,
-    /// The broker was readable, and no longer is.
-    Silent,
-    /// This leader has never been able to read the broker.
-    Unreadable,
 }
 
 #[derive(Default)]
 pub(super) struct Source {
-    /// The time and the registration at which the latest disks were requested.
-    pub(super) read_at: Instant,
-    registration: Registration,
-    /// The choices that the broker has accepted with that request.
+    pub(super) attempts: Attempts,
+    /// The choices that the broker has accepted with the latest successful request.
     pub(super) accepted: Vec<(Name, String)>,
     /// Until then, the broker chooses the directories.
     pub(super) refuses_until: Instant,
-    was_readable: bool,
-    failures: usize,
-    error: String,
+    /// The time of the first failure in a row.
+    failing_since: Option<Instant>,
+    /// The latest error of an unreadable broker, and whether that has lasted.
+    failure: Option<(String, bool)>,
     due: Instant,
     pending: Option<Pending>,
 }
 
 struct Pending {
     at: Instant,
-    registration: Registration,
+    origin: Origin,
     choices: Vec<(Name, String)>,
     result: Receiver<Outcome>,
 }
 
 #[derive(Default)]
 pub(super) struct Readings {
+    /// The latest responses, however old. [`Readings::of`] says which of them count.
     pub(super) sizes: Sizes,
     pub(super) sources: BTreeMap<i32, Source>,
+    /// Whether a plan or an attempt at healing uses the sizes.
+    is_needed: bool,
+    /// A copy of the controller's `expects_disks`, for the reports.
+    expects_disks: bool,
 }
 
 impl Readings {
-    pub(super) fn of(&self, turn: &Turn<'_, '_>, id: i32) -> Reading<'_> {
-        let registration = turn.latest().broker(id).map(registration);
-        match (self.sources.get(&id), self.sizes.0.get(&id)) {
-            _ if turn.requests.disk_reader.is_none() => Reading::Unreadable,
-            (Some(it), _) if it.failures >= ATTEMPTS && it.was_readable => Reading::Silent,
-            (Some(it), _) if it.failures >= ATTEMPTS => Reading::Unreadable,
-            (Some(it), Some(disks))
-                if it.failures == 0
-                    && disks.has_history
-                    && Some(it.registration) == registration
-                    && turn.now() < it.read_at + MAX_AGE =>
-            {
-                Reading::Current(disks)
-            }
-            _ => Reading::Awaited,
+    pub(super) fn of(&self, turn: &Turn<'_, '_>, id: i32) -> Reading<&Disks, &str> {
+        if turn.requests.disk_reader.is_none() {
+            return Reading::Unreadable("the controller has no client");
         }
+        let Some(source) = self.sources.get(&id) else {
+            return Reading::Unavailable("it has not been asked yet");
+        };
+        let disks = self.sizes.0.get(&id).map(Arc::as_ref);
+        source.attempts.judge(turn.now(), turn.latest().broker(id), disks)
     }
 
-    /// Forgets the sizes, which nothing needs now. The next plan tries the failing brokers again.
-    pub(super) fn rest(&mut self) {
+    /// Returns the time of this leader's latest successful request to a broker.
+    pub(super) fn read_at(&self, id: i32) -> Option<Instant> {
+        self.sources.get(&id)?.attempts.read_at()
+    }
+
+    /// Returns the known disks of the unfenced brokers, unless an active one is still awaited.
+    pub(super) fn settled(&self, turn: &Turn<'_, '_>) -> Option<Sizes> {
+        let mut known = Sizes::default();
+        for broker in turn.latest().brokers().filter(|broker| !broker.is_fenced()) {
+            let id = broker.id();
+            match self.of(turn, id) {
+                Reading::Known(_) => known.0.extend([(id, self.sizes.0[&id].clone())]),
+                Reading::Unavailable(_) if broker.is_active() => return None,
+                Reading::Unavailable(_) | Reading::Unreadable(_) => {}
+            }
+        }
+        Some(known)
+    }
+
+    /// Starts or stops keeping the sizes.
+    pub(super) fn set_needed(&mut self, is_needed: bool) {
+        if std::mem::replace(&mut self.is_needed, is_needed) == is_needed {
+            return;
+        }
         self.sizes.0.clear();
-        for it in self.sources.values_mut() {
-            (it.pending, it.failures, it.due) = (None, 0, Instant::default());
+        for source in self.sources.values_mut() {
+            source.pending = None;
+            if is_needed {
+                // An operator may just have corrected the cause of a failure.
+                source.attempts.allow_retry();
+                source.due = Instant::default();
+            }
         }
     }
 
@@ -133,92 +145,169 @@ impl Readings {
         turn: &mut Turn<'_, '_>,
         choices: impl Fn(i32) -> Vec<(Name, String)>,
     ) {
-        let (now, latest) = (turn.now(), turn.image.latest());
+        let now = turn.now();
+        let latest = turn.image.latest();
         let Some(reader) = &mut turn.requests.disk_reader else { return };
         self.sources.retain(|id, _| latest.broker(*id).is_some());
+        let mut addresses = None;
         for broker in latest.brokers() {
-            let (id, registration) = (broker.id(), registration(broker));
+            let id = broker.id();
             let source = self.sources.entry(id).or_default();
-            self.sizes.0.extend(source.collect(now, id).map(|disks| (id, Arc::new(disks))));
+            if let Some(disks) = source.collect(now, id, self.is_needed) {
+                turn.requests.expects_disks = true;
+                if self.is_needed {
+                    self.sizes.0.insert(id, Arc::new(disks));
+                }
+            }
             if broker.is_fenced() {
-                (source.failures, source.due) = (0, now);
+                source.on_fenced(now);
                 continue;
             }
             let choices = choices(id);
-            let is_new = source.failures == 0
-                && source.refuses_until <= now
-                && choices.iter().any(|it| !source.accepted.contains(it));
-            if source.pending.is_none() && (source.due <= now || is_new) {
-                let (sender, result) = channel();
-                reader(Inquiry {
-                    broker: broker.record().clone(),
-                    cluster_id: turn.config.cluster_id.clone(),
-                    may_probe: turn.config.early_fencing.probes,
-                    choices: choices.clone(),
-                    previous: self
-                        .sizes
-                        .0
-                        .get(&id)
-                        .map(|it| (it.clone(), now.since(source.read_at))),
-                    result: sender,
-                });
-                source.pending = Some(Pending { at: now, registration, choices, result });
+            if !source.is_due(now, &choices) {
+                continue;
             }
+            let age = source.attempts.read_at().map(|read_at| now.since(read_at));
+            let (sender, result) = channel();
+            reader(Inquiry {
+                broker_id: id,
+                broker_epoch: broker.epoch(),
+                listeners: addresses
+                    .get_or_insert_with(|| Addresses::new(latest))
+                    .listeners(broker),
+                cluster_id: turn.config.cluster_id.clone(),
+                may_probe: turn.config.early_fencing.probes,
+                choices: choices.clone(),
+                previous: self.sizes.0.get(&id).cloned().zip(age),
+                result: sender,
+            });
+            source.pending = Some(Pending { at: now, origin: Origin::of(broker), choices, result });
         }
+        self.expects_disks = turn.requests.expects_disks;
     }
 
     /// The brokers that have recently refused a choice of directories.
     pub(super) fn refusing(&self, now: Instant) -> impl Iterator<Item = i32> {
-        self.sources.iter().filter(move |(_, it)| now < it.refuses_until).map(|(id, _)| *id)
+        self.sources.iter().filter(move |(_, source)| now < source.refuses_until).map(|(id, _)| *id)
     }
 
-    /// Names the brokers whose last attempts have failed.
+    /// Names the brokers that cannot be read.
     pub(super) fn unchecked(&self) -> Option<String> {
-        let failing = || self.sources.iter().filter(|(_, it)| !it.error.is_empty());
-        let ((id, first), others) = (failing().next()?, failing().count() - 1);
-        let others = if others > 0 { format!(" and {others} more") } else { String::new() };
+        let (brokers, error) = self.name_unreadable(false)?;
         Some(format!(
-            "the disks of broker {id}{others} were not checked for moves: {}. See \
-             quorate.broker.client.config in docs/operating/balancing.md",
-            first.error
+            "the disks of {brokers} were not checked for moves: {error}. See \
+             quorate.broker.client.config in docs/operating/balancing.md"
         ))
+    }
+
+    /// Names the brokers that healing would leave out.
+    pub(super) fn unusable(&self) -> Option<String> {
+        if !self.expects_disks {
+            return None;
+        }
+        let (brokers, error) = self.name_unreadable(true)?;
+        Some(format!(
+            "healing gives no replicas to {brokers}, whose disks the controller cannot read: \
+             {error}; check the broker and quorate.broker.client.config"
+        ))
+    }
+
+    /// Says that healing would not see any disk.
+    pub(super) fn by_counts(&self) -> Option<String> {
+        if self.expects_disks {
+            return None;
+        }
+        let (_, error) = self.name_unreadable(true)?;
+        Some(format!(
+            "healing plans by counts, and can fill a disk, because the controller cannot read any \
+             broker: {error}. See quorate.broker.client.config in docs/operating/balancing.md"
+        ))
+    }
+
+    /// Returns words for the unreadable brokers, and the first one's error.
+    fn name_unreadable(&self, only_lasting: bool) -> Option<(String, &str)> {
+        let mut all = self.sources.iter().filter_map(|(id, source)| {
+            let (error, has_lasted) = source.failure.as_ref()?;
+            (*has_lasted || !only_lasting).then_some((id, error))
+        });
+        let (id, error) = all.next()?;
+        let brokers = match all.count() {
+            0 => format!("broker {id}"),
+            others => format!("broker {id} and {others} more"),
+        };
+        Some((brokers, error))
     }
 }
 
 impl Source {
-    fn collect(&mut self, now: Instant, broker: i32) -> Option<Disks> {
+    fn on_fenced(&mut self, now: Instant) {
+        self.attempts.forgive();
+        self.failing_since = None;
+        self.failure = None;
+        self.due = now;
+    }
+
+    fn is_due(&self, now: Instant, choices: &[(Name, String)]) -> bool {
+        // An admitted move waits for its choice, so that does not wait for the pause.
+        let has_new_choice = self.attempts.failures() == 0
+            && self.refuses_until <= now
+            && choices.iter().any(|choice| !self.accepted.contains(choice));
+        self.pending.is_none() && (self.due <= now || has_new_choice)
+    }
+
+    /// Handles the outcome of the pending inquiry, if it has one. Returns the new disks.
+    fn collect(&mut self, now: Instant, broker: i32, is_needed: bool) -> Option<Disks> {
         let outcome = match self.pending.as_ref()?.result.try_recv() {
+            Ok(outcome) => outcome,
             Err(TryRecvError::Empty) => return None,
-            received => received.unwrap_or_else(|_| Err("cannot start a thread".to_owned())),
+            Err(TryRecvError::Disconnected) => Err("cannot start a thread".to_owned()),
         };
-        let Pending { at, registration, choices, .. } = self.pending.take()?;
-        let after =
-            |pauses: usize| now + PAUSE * u32::try_from(pauses.clamp(1, MAX_PAUSES)).unwrap_or(1);
+        let pending = self.pending.take()?;
+        let longest = if is_needed { MAX_PAUSE } else { RESTING_PAUSE };
+        let pause = |seconds: usize| Duration::from_secs(seconds as u64).clamp(MIN_PAUSE, longest);
         match outcome {
             Ok((disks, is_accepted)) => {
-                let replicas: usize = disks.directories.iter().map(|it| it.replicas).sum();
-                self.due = after(if disks.has_history { replicas / REPLICAS_PER_PAUSE } else { 1 });
-                (self.read_at, self.registration, self.accepted) = (at, registration, choices);
-                (self.was_readable, self.failures, self.error) = (true, 0, String::new());
-                if !is_accepted {
-                    warn!(
-                        broker,
-                        "a broker refuses the choice of a log directory, which needs ALTER on the cluster"
-                    );
-                    (self.refuses_until, self.accepted) = (now + REFUSAL_BACKOFF, Vec::new());
-                }
+                let replicas: usize = disks.directories.iter().map(|own| own.replicas).sum();
+                self.due = now
+                    + match (is_needed, disks.has_history) {
+                        (false, _) => RESTING_PAUSE,
+                        (true, false) => MIN_PAUSE,
+                        (true, true) => pause(replicas / REPLICAS_PER_SECOND),
+                    };
+                self.on_success(now, broker, pending, is_accepted);
                 Some(disks)
             }
             Err(error) => {
-                (self.due, self.failures) = (after(self.failures), self.failures + 1);
-                if self.failures >= ATTEMPTS {
-                    self.error = error.chars().take(500).collect();
-                }
-                if self.failures == ATTEMPTS {
-                    warn!(broker, error = ?self.error, "cannot read the sizes of a broker");
-                }
+                self.due = now + pause(self.attempts.failures());
+                self.on_failure(now, broker, &error);
                 None
             }
+        }
+    }
+
+    fn on_success(&mut self, now: Instant, broker: i32, pending: Pending, is_accepted: bool) {
+        self.attempts.on_success(pending.at, pending.origin);
+        self.failing_since = None;
+        self.failure = None;
+        self.accepted = pending.choices;
+        if !is_accepted {
+            warn!(
+                broker,
+                "a broker refuses the choice of a log directory, which needs ALTER on the cluster"
+            );
+            self.refuses_until = now + REFUSAL_BACKOFF;
+            self.accepted.clear();
+        }
+    }
+
+    fn on_failure(&mut self, now: Instant, broker: i32, error: &str) {
+        let since = *self.failing_since.get_or_insert(now);
+        let is_new = self.attempts.on_failure(error);
+        if let Reading::Unreadable(error) = self.attempts.judge(now, None, None) {
+            if is_new {
+                warn!(broker, ?error, "cannot read the sizes of a broker");
+            }
+            self.failure = Some((error.to_owned(), now.since(since) >= REPORTED_AFTER));
         }
     }
 }

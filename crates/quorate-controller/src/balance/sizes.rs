@@ -1,10 +1,13 @@
 //! Plans with the sizes of replicas and directories, for the commands and for healing.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
-use quorate_balance::{Layout, Partition, Plan};
+use quorate_balance::{Error, Layout, Partition, Plan};
+use quorate_metadata::{Metadata, PartitionId};
 
 use super::disks::{Disks, Fill, Name, Replica};
 
@@ -26,7 +29,73 @@ pub struct Placement {
 /// The placements, by broker id.
 pub type Placements = BTreeMap<i32, Placement>;
 
+/// The reason why a layout has no plan.
+#[derive(Clone, Debug)]
+pub enum PlanError {
+    /// The planner has found none.
+    Planner(Error),
+    /// A new replica fits into its broker, but into none of its directories.
+    NoDirectory {
+        /// The partition.
+        name: Name,
+        /// The bytes of one replica.
+        size: u64,
+        /// The receiver.
+        broker: i32,
+    },
+}
+
+impl PlanError {
+    /// Whether a plan for fewer or smaller partitions may exist.
+    pub(super) fn lacks_space(&self) -> bool {
+        matches!(
+            self,
+            PlanError::NoDirectory { .. }
+                | PlanError::Planner(Error::NoSpace { .. } | Error::NoOrder { .. })
+        )
+    }
+}
+
+impl fmt::Display for PlanError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            PlanError::Planner(error) => error.fmt(f),
+            PlanError::NoDirectory { name: (topic, index), size, broker } => write!(
+                f,
+                "too little space: partition {topic}-{index} ({size} bytes) fits into no log \
+                 directory of broker {broker} beside the other new replicas; add brokers or disk \
+                 space, or run `quorate rebalance --disks`"
+            ),
+        }
+    }
+}
+
 impl Sizes {
+    /// Returns the active brokers whose disks are not known. They must receive nothing.
+    pub fn unread(&self, metadata: &Metadata) -> Vec<i32> {
+        let active = metadata.brokers().filter(|broker| broker.is_active());
+        active.map(|broker| broker.id()).filter(|id| !self.0.contains_key(id)).collect()
+    }
+
+    /// Pins the partitions whose size is not known, and returns their indexes. Only an in-sync
+    /// replica shows the size, because any other may be empty.
+    pub fn pin_unknown(&self, metadata: &Metadata, layout: &mut Layout) -> Vec<usize> {
+        let mut unknown = Vec::new();
+        for (index, partition) in layout.partitions.iter_mut().enumerate() {
+            if partition.pinned || partition.replicas.iter().all(|id| self.0.contains_key(id)) {
+                continue;
+            }
+            let topic = metadata.topic_by_name(&partition.topic);
+            let id = topic.map(|topic| PartitionId::new(topic.id(), partition.partition));
+            let isr = id.and_then(|id| metadata.partition(id)).map_or(&[][..], |state| state.isr());
+            if !isr.iter().any(|id| self.0.contains_key(id)) {
+                partition.pinned = true;
+                unknown.push(index);
+            }
+        }
+        unknown
+    }
+
     /// Returns the largest of these brokers' replicas. Among equal ones, a replica that has grown
     /// faster was catching up.
     pub fn largest(&self, brokers: &[i32], topic: &str, index: i32) -> Option<Replica> {
@@ -54,39 +123,39 @@ impl Sizes {
     }
 
     /// Plans so that each new replica fits into one directory.
-    pub fn plan(&self, layout: &Layout) -> Result<(Plan, Placements), String> {
-        let (mut layout, mut failure) = (std::borrow::Cow::Borrowed(layout), None);
+    pub fn plan(&self, layout: &Layout) -> Result<(Plan, Placements), PlanError> {
+        let mut layout = Cow::Borrowed(layout);
+        let mut misfit = None;
         for _ in 0..MAX_ATTEMPTS {
+            // After the capacities were lowered, the planner's own figures would mislead.
             let plan = quorate_balance::plan(&layout)
-                .map_err(|error| failure.take().unwrap_or(error.to_string()))?;
-            let (mut placements, mut excess) = (Placements::new(), BTreeMap::new());
-            for (id, arrivals) in arrivals(&layout, &plan) {
-                let Some(disks) = self.0.get(&id).filter(|it| it.has_choice()) else {
+                .map_err(|error| misfit.take().unwrap_or(PlanError::Planner(error)))?;
+            let mut placements = Placements::new();
+            let mut excess = BTreeMap::new();
+            for (broker, arrivals) in arrivals(&layout, &plan) {
+                let Some(disks) = self.0.get(&broker).filter(|disks| disks.has_choice()) else {
                     continue;
                 };
                 let (placement, misfits) = place(disks, arrivals);
-                placements.extend(placement.map(|it| (id, it)));
-                if let Some(Partition { topic, partition, size, .. }) = misfits.first() {
-                    excess.insert(id, misfits.iter().map(|it| it.size).sum::<u64>());
-                    failure = Some(format!(
-                        "too little space: partition {topic}-{partition} ({size} bytes) fits into no \
-                         log directory of broker {id} beside the other new replicas; add brokers or \
-                         disk space, or run `quorate rebalance --disks`"
-                    ));
+                placements.extend(placement.map(|placement| (broker, placement)));
+                if let Some(first) = misfits.first() {
+                    excess.insert(broker, misfits.iter().map(|own| own.size).sum::<u64>());
+                    let name = (first.topic.to_string(), first.partition);
+                    misfit = Some(PlanError::NoDirectory { name, size: first.size, broker });
                 }
             }
             if excess.is_empty() {
                 return Ok((plan, placements));
             }
             let loads = plan.apply(&layout).loads();
-            for broker in
-                layout.to_mut().brokers.iter_mut().filter(|it| excess.contains_key(&it.id))
-            {
-                broker.capacity =
-                    Some(capacity_for(loads[&broker.id].bytes.saturating_sub(excess[&broker.id])));
+            for broker in &mut layout.to_mut().brokers {
+                if let Some(excess) = excess.get(&broker.id) {
+                    let fitting = loads[&broker.id].bytes.saturating_sub(*excess);
+                    broker.capacity = Some(capacity_for(fitting));
+                }
             }
         }
-        Err(failure.unwrap_or_default())
+        Err(misfit.expect("only a misfit leads to another attempt"))
     }
 }
 

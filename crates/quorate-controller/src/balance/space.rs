@@ -8,7 +8,8 @@ use quorate_metadata::PartitionId;
 use super::Move;
 use super::disks::{Disks, Fill, Name};
 use super::progress::{Largest, Wait};
-use super::readings::{Reading, Readings};
+use super::reading::Reading;
+use super::readings::Readings;
 use crate::describe_brokers::count;
 use crate::turn::Turn;
 
@@ -123,9 +124,9 @@ impl Claims {
         for id in receivers {
             let mut new = Claim::new(topic, it);
             let disks = match readings.of(turn, id) {
-                Reading::Current(disks) => disks,
-                Reading::Awaited => return Err(Wait::Turn),
-                Reading::Silent | Reading::Unreadable => return Err(Wait::Sizes(id)),
+                Reading::Known(disks) => disks,
+                Reading::Unavailable(_) => return Err(Wait::Turn),
+                Reading::Unreadable(_) => return Err(Wait::Sizes(id)),
             };
             let is_claimed =
                 |partition| self.0.get(&id).is_some_and(|all| all.contains_key(partition));
@@ -180,8 +181,8 @@ impl Claims {
                 _ if claim.is_none() => Ok(is_ready),
                 // A client has reverted the move.
                 _ if claim.is_some_and(|it| it.has_started) => Err(Wait::Turn),
-                (Reading::Current(_), None) => Ok(is_ready),
-                (Reading::Current(disks), Some(choice))
+                (Reading::Known(_), None) => Ok(is_ready),
+                (Reading::Known(disks), Some(choice))
                     if readings.sources[&id].refuses_until <= turn.now()
                         && disks.open().any(|at| disks.directories[at].path == choice.1) =>
                 {
@@ -209,7 +210,7 @@ impl Claims {
         it: &Move,
     ) -> Option<i32> {
         let overflows = |id: i32| {
-            let Reading::Current(disks) = readings.of(turn, id) else { return None };
+            let Reading::Known(disks) = readings.of(turn, id) else { return None };
             let a = self.0.get(&id)?.get(&it.id)?.locate(disks).0?;
             let running = self
                 .on(id)
@@ -234,11 +235,8 @@ impl Claims {
     /// Forgets the ended moves that the readings include.
     pub(super) fn expire(&mut self, readings: &Readings) {
         for (id, all) in &mut self.0 {
-            let read_at = readings
-                .sources
-                .get(id)
-                .filter(|_| readings.sizes.0.contains_key(id))
-                .map(|it| it.read_at);
+            let read_at =
+                if readings.sizes.0.contains_key(id) { readings.read_at(*id) } else { None };
             all.retain(|_, it| it.ended_at.is_none_or(|end| read_at.is_some_and(|at| at <= end)));
         }
     }

@@ -8,7 +8,7 @@ use quorate_wire::Uuid;
 use quorate_wire::metadata::ConfigRecord;
 
 use super::moves::{MAX_SIZE, Move};
-use super::{Memory, Placement};
+use super::{Kind, Memory, Placement};
 
 /// Kafka's limit for the throttled replicas that a broker follows, in bytes per second.
 pub const RATE: &str = "follower.replication.throttled.rate";
@@ -114,8 +114,8 @@ pub(super) struct Placed {
 pub struct StoredPlan {
     /// Distinguishes it from other plans.
     pub id: String,
-    /// The task, such as `drain`.
-    pub kind: String,
+    /// Its task.
+    pub kind: Kind,
     /// The moves, in an order in which they fit on the disks.
     pub moves: Vec<Move>,
     /// The reason why it cannot be executed.
@@ -134,7 +134,7 @@ impl StoredPlan {
         metadata: &Metadata,
         layout: &Layout,
         plan: &Plan,
-        kind: &str,
+        kind: Kind,
         id: u64,
     ) -> StoredPlan {
         let moves = plan.moves.iter().filter_map(|it| {
@@ -162,7 +162,7 @@ impl StoredPlan {
         });
         StoredPlan {
             id: format!("{id:016x}"),
-            kind: kind.to_owned(),
+            kind,
             moves: moves.collect(),
             free: free.collect(),
             ..Default::default()
@@ -187,12 +187,12 @@ impl StoredPlan {
 
     /// Whether it has only necessary moves.
     pub(super) fn repairs(&self) -> bool {
-        ["heal", "drain", "repair"].contains(&self.kind.as_str())
+        matches!(self.kind, Kind::Heal | Kind::Drain | Kind::Repair)
     }
 
     /// Whether healing has stored it.
     pub fn heals(&self) -> bool {
-        self.kind == "heal"
+        self.kind == Kind::Heal
     }
 
     /// Returns the records that store and start the plan. It drops the moves that do not fit.
@@ -201,8 +201,9 @@ impl StoredPlan {
         // Five moves with fewer writes fit into half of the rate, so most plans keep version 1.
         let is_busy = |it: &Move| it.writes > rate / 10 && it.receivers().next().is_some();
         let version = 1 + u8::from(!self.placed.is_empty() || self.moves.iter().any(is_busy));
+        let kind = self.kind.name();
         let mut text =
-            format!("version={version} id={} kind={} rates={rate}:{previous} ", self.id, self.kind);
+            format!("version={version} id={} kind={kind} rates={rate}:{previous} ", self.id);
         text.extend(self.free.iter().map(|(id, bytes)| format!("free={id}:{bytes} ")));
         for (id, Placed { epoch, budget }) in &self.placed {
             text += &format!(
@@ -272,7 +273,7 @@ impl StoredPlan {
         match word.split_once('=')? {
             ("version", _) => {}
             ("id", id) if is_name(id) => self.id = id.to_owned(),
-            ("kind", kind) if is_name(kind) => self.kind = kind.to_owned(),
+            ("kind", kind) if is_name(kind) => self.kind = Kind::from_name(kind),
             ("rates", rates) => {
                 let (own, previous) = rates.split_once(':')?;
                 self.rates = Some((own.parse().ok()?, previous.parse().ok()));

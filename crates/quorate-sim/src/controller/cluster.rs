@@ -7,6 +7,7 @@ mod faults;
 mod impaired;
 mod network;
 mod quiet;
+mod receivers;
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -65,6 +66,7 @@ pub(super) struct Cluster {
     appearances: Option<Appearances>,
     impairments: Vec<impaired::Record>,
     disks: Option<disks::Disks>,
+    receivers: Option<receivers::Receivers>,
     admin: Admin,
     history: History,
     prefix: AppendPrefix,
@@ -99,6 +101,9 @@ impl Cluster {
             settings = settings.with_disks(&mut random);
         }
         let disks = has_disks.then(|| disks::Disks::new(&mut random));
+        let receivers = (has_moves || has_disks).then(|| {
+            receivers::Receivers::new(settings.brokers, has_disks, &mut Random::new(!seed))
+        });
         let (reporter, reports) = channel();
         Cluster {
             settings,
@@ -122,6 +127,7 @@ impl Cluster {
             appearances: has_early_fencing.then(Appearances::default),
             impairments: vec![Default::default(); settings.brokers],
             disks,
+            receivers,
             admin: Admin::default(),
             history: History::default(),
             prefix: AppendPrefix::default(),
@@ -206,6 +212,10 @@ impl Cluster {
             self.note(0, || format!("broker {} appears {lie:?}", broker_id(broker)));
         } else if self.settings.impairments > 0 && random.percent(self.settings.impairments) {
             self.impair(broker, random);
+        } else if let Some(receivers) = &self.receivers
+            && Random::new(!pick).percent(receivers.percent)
+        {
+            self.disturb_receiver(broker, random);
         } else if self.disks.is_some() && random.percent(4) {
             self.stop_or_damage(broker, random);
         } else if random.percent(self.settings.broker_faults) {
@@ -298,6 +308,9 @@ impl Clients<ServiceHost<Probe>> for Cluster {
             appearances.attach(&mut controller, node, self.reporter.clone());
         }
         self.disks.iter().for_each(|it| it.attach(&mut controller));
+        if self.receivers.as_ref().is_some_and(|receivers| receivers.has_client_file) {
+            controller.expect_disks();
+        }
         ServiceHost::new(Probe::new(controller, node, reports), config)
     }
 

@@ -1,5 +1,6 @@
 //! `quorate moves`, and the commands that plan moves.
 
+mod brokers;
 mod cluster;
 mod directories;
 mod elect;
@@ -73,11 +74,7 @@ enum Command {
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let mut cluster = Cluster::connect(&args.controllers, args.flags.timeout)?;
-    // Showing the plan needs only DESCRIBE, which does not allow reading the metadata log.
-    if !matches!(args.command, None | Some(Command::Status)) && cluster.brokers.are_given() {
-        let metadata = cluster.metadata()?;
-        cluster.brokers.check_same_cluster(&metadata)?;
-    }
+    cluster.check_same_cluster()?;
     let change = match args.command {
         None | Some(Command::Status) => None,
         Some(Command::Cancel) => return status::print_end(cluster.cancel()?, args.flags.json, out),

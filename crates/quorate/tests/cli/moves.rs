@@ -192,3 +192,45 @@ fn layouts_and_rates_are_read_as_people_write_them() {
         assert!(refusal(&run(&rack(length), "")).contains("the rack of broker 2"));
     }
 }
+
+#[test]
+fn default_controllers_are_not_taken_for_the_cluster_of_a_silent_broker() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, _brokers) = one_voter(&dir, "");
+    let _third = FakeBroker::start(&cluster, 13).unwrap();
+    let silent = format!("--bootstrap-server 127.0.0.1:{}", quorate_testkit::free_port().unwrap());
+    let run = |line: &str| {
+        let mut command = std::process::Command::new(BINARY);
+        command.env("QUORATE_BOOTSTRAP_CONTROLLER", cluster.bootstrap()).args(line.split(' '));
+        quorate_testkit::run(&mut command, TIMEOUT).unwrap()
+    };
+    success(&run("broker drain 12 --yes"));
+    for command in ["moves", "moves --wait", "moves pause", "moves cancel"] {
+        let output = run(&format!("{command} {silent}"));
+        assert_eq!(output.status.code(), Some(1), "{command}");
+        assert!(text(&output.stderr).contains("omit --bootstrap-server"), "{output:?}");
+    }
+    assert!(success(&run("moves")).contains("(drain) is running"));
+    let named = format!("moves cancel {silent} --bootstrap-controller {}", cluster.bootstrap());
+    let output = run(&named);
+    assert!(output.status.success() && text(&output.stderr).contains("no broker responds"));
+}
+
+#[test]
+fn an_address_that_several_brokers_advertise_is_never_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, mut brokers) = one_voter(&dir, "quorate.broker.probes.enable=false");
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let shared = ("127.0.0.1", listener.local_addr().unwrap().port());
+    let _sharing = [13, 14].map(|id| FakeBroker::start_at(&cluster, id, shared, None).unwrap());
+    for broker in &mut brokers {
+        broker.leave(false).unwrap();
+    }
+    for command in ["topic elect --yes", "rebalance --disks --yes"] {
+        let output =
+            quorate(command.split(' ').chain(["--bootstrap-controller", &cluster.bootstrap()]));
+        assert!(refusal(&output).contains("other brokers also advertise"), "{output:?}");
+    }
+    listener.set_nonblocking(true).unwrap();
+    assert!(listener.accept().is_err());
+}

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use quorate_testkit::{End, NodeSpec, ProcessCluster, TIMEOUT, stdout_of, wait_for};
+use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, TIMEOUT, stdout_of, wait_for};
 use serde_json::json;
 
 use super::Setting;
@@ -14,11 +14,12 @@ use super::steps::{Steps, items};
 use crate::brokers::KafkaCluster;
 use crate::brokers::requests::{configure_topic, create_topic};
 use crate::brokers::topics::{Topics, describe, segments};
+use crate::case::Stage;
 use crate::interop::audit::check_faults;
 
 const BROKERS: [i32; 2] = [11, 12];
 const NODES: [i32; 5] = [11, 12, 1, 2, 3];
-const REMOTE_STORAGE: &str = "remote.log.storage.system.enable=true";
+pub(crate) const REMOTE_STORAGE: &str = "remote.log.storage.system.enable=true";
 /// Each round of messages gets a segment, and the recovery points stay behind.
 const BROKER: &str = "auto.create.topics.enable=false
 log.roll.ms=1
@@ -53,7 +54,7 @@ pub(super) fn run(setting: &Setting<'_>) -> Result<()> {
     let cluster = &mut KafkaCluster::new(release, builder.controllers(voters).start()?);
     let topics = &mut Topics::default();
     stage.step("start the cluster", || {
-        cluster.launch_brokers(&BROKERS, &broker(setting)?)?;
+        cluster.launch_brokers(&BROKERS, &tiered_broker(stage, release)?)?;
         for (name, configs) in LOOKALIKES {
             create_topic(cluster, name, 1, &[11])?;
             configure_topic(cluster, name, configs)?;
@@ -74,7 +75,7 @@ pub(super) fn run(setting: &Setting<'_>) -> Result<()> {
 }
 
 /// Compiles the plug-in for remote storage.
-fn broker(Setting { stage, release }: &Setting<'_>) -> Result<NodeSpec> {
+pub(crate) fn tiered_broker(stage: &Stage, release: &Release) -> Result<NodeSpec> {
     let dir = stage.dir.join("remote");
     fs::create_dir(&dir)?;
     let source = dir.join("DirectoryStorage.java");

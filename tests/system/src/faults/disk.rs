@@ -20,7 +20,7 @@ pub enum Disk {
 
 impl Disk {
     /// Applies the fault to the files that are now below `dirs`, until the result is dropped.
-    pub(super) fn attach(self, pid: u32, dirs: &[PathBuf]) -> Result<Process> {
+    pub(crate) fn attach(self, pid: u32, dirs: &[PathBuf]) -> Result<Process> {
         let (calls, effect) = match self {
             Disk::Slow => ("write,writev,fsync,fdatasync", "delay_enter=3500ms"),
             Disk::Hung => (WRITES, "delay_enter=2000s"),

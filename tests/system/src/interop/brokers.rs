@@ -6,6 +6,7 @@
 pub(super) mod can_stop;
 pub(super) mod demotion;
 pub(super) mod elect;
+mod elect_quota;
 pub(super) mod upgrade;
 
 use std::collections::BTreeSet;

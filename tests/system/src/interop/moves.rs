@@ -1,6 +1,8 @@
 //! `cargo xtask interop moves`: plans with real brokers.
 
 mod disks;
+pub(super) mod receivers;
+mod retention;
 pub(super) mod upgrade;
 
 use std::collections::BTreeMap;
@@ -26,7 +28,8 @@ const THROTTLED: &str = "follower.replication.throttled.replicas";
 #[derive(clap::Args)]
 pub(super) struct Options {
     /// The cases to run.
-    #[arg(default_values = ["faults", "java", "rate", "disks", "shared-volume", "heal", "heal-secure", "busy"])]
+    #[arg(default_values = ["faults", "java", "rate", "disks", "shared-volume", "heal", "heal-secure", "busy",
+        "stalled", "password", "retention", "retention-old"])]
     cases: Vec<Kind>,
 }
 
@@ -40,6 +43,10 @@ enum Kind {
     Heal,
     HealSecure,
     Busy,
+    Stalled,
+    Password,
+    Retention,
+    RetentionOld,
 }
 
 pub(super) fn cases(options: &Options) -> Vec<Case> {
@@ -63,6 +70,18 @@ pub(super) fn cases(options: &Options) -> Vec<Case> {
                 })
             }
             Kind::Busy => Case::with_kafka(&name, super::BROKER_VERSIONS[0], disks::busy),
+            Kind::Stalled => Case::with_kafka(&name, super::BROKER_VERSIONS[0], receivers::stalled),
+            Kind::Password => {
+                Case::with_kafka(&name, super::BROKER_VERSIONS[0], receivers::password)
+            }
+            Kind::Retention => {
+                Case::with_kafka(&name, super::BROKER_VERSIONS[0], |stage, release| {
+                    retention::check(stage, release, false)
+                })
+            }
+            Kind::RetentionOld => Case::with_kafka(&name, "3.9.2", |stage, release| {
+                retention::check(stage, release, true)
+            }),
         }
     });
     cases.collect()

@@ -1,4 +1,4 @@
-//! What one pass does with one move: admit, start, revert or skip it, or elect its leader.
+//! What one pass does with one move: finds its stage, acts on it, and counts it.
 
 use std::time::Duration;
 
@@ -7,23 +7,22 @@ use quorate_metadata::{Metadata, NO_LEADER, Partition};
 
 use super::{Executor, MAX_CHANGES, Phase};
 use crate::audit::audit;
-use crate::balance::progress::{Progress, Wait, can_finish};
-use crate::balance::readings::{Reading, Readings};
-use crate::balance::{Move, Stage, State, stored};
-use crate::brokers::Brokers;
+use crate::balance::progress::Wait;
+use crate::balance::readings::Readings;
+use crate::balance::{Move, Reading, Stage, State};
+use crate::brokers::{Brokers, Permission};
 use crate::configs::{flags, min_insync_replicas};
+use crate::health::Judge;
 use crate::partitions::{Updater, is_replica_lost};
-use crate::placement::{default_directory, is_cordoned};
+use crate::placement::is_cordoned;
 use crate::turn::Turn;
 
 /// Brokers delete a removed replica after `file.delete.delay.ms`, by default a minute.
 const DELETION_DELAY: Duration = Duration::from_secs(70);
-/// A working broker creates a new replica within this time.
-const CREATION: Duration = Duration::from_secs(60);
 /// A shorter measurement can raise the planned write rate, but not lower it.
 const MIN_MEASUREMENT_MS: u64 = 10_000;
 /// A move is skipped after so many reverts because of its directory.
-const MAX_REVERTS: u8 = 3;
+pub(super) const MAX_REVERTS: u8 = 3;
 
 /// What this leader remembers about a move.
 #[derive(Clone, Copy, Default)]
@@ -32,396 +31,310 @@ pub(super) struct History {
     ended: Option<Instant>,
     /// Whether it has had its chance to elect the preferred leader.
     has_elected: bool,
-    reverts: u8,
+    pub(super) reverts: u8,
 }
 
-/// A move with its current size, and its surroundings.
-struct Visit<'a, 'b, 'c> {
-    turn: &'a Turn<'b, 'c>,
+/// All that the executor reads during one step.
+#[derive(Clone, Copy)]
+pub(super) struct Surroundings<'a, 'b, 'c> {
+    pub(super) turn: &'a Turn<'b, 'c>,
+    pub(super) brokers: &'a Brokers,
+    pub(super) judge: &'a Judge<'a>,
+    pub(super) readings: &'a Readings,
+}
+
+/// A move with its current size, and its partition.
+pub(super) struct Visit<'a, 'b, 'c> {
+    pub(super) turn: &'a Turn<'b, 'c>,
     brokers: &'a Brokers,
-    readings: &'a Readings,
-    index: usize,
-    it: &'a Move,
-    topic: &'a str,
-    partition: Partition<'a>,
+    judge: &'a Judge<'a>,
+    pub(super) readings: &'a Readings,
+    pub(super) index: usize,
+    pub(super) planned: &'a Move,
+    pub(super) topic: &'a str,
+    pub(super) partition: Partition<'a>,
 }
 
-/// Whether a move is admitted or running after the visit, and why it waits.
-type Outcome = (bool, Option<Wait>);
+/// The state of a move after its visit.
+#[derive(Clone, Copy)]
+pub(super) struct Outcome {
+    /// It is admitted or running, and so is throttled.
+    pub(super) is_active: bool,
+    pub(super) wait: Option<Wait>,
+}
+
+impl Outcome {
+    pub(super) const IDLE: Outcome = Outcome { is_active: false, wait: None };
+    pub(super) const ACTIVE: Outcome = Outcome { is_active: true, wait: None };
+
+    pub(super) fn waiting(wait: Wait) -> Outcome {
+        Outcome { is_active: false, wait: Some(wait) }
+    }
+}
 
 impl Executor {
     pub(super) fn visit(
         &mut self,
-        turn: &Turn<'_, '_>,
-        brokers: &Brokers,
-        readings: &Readings,
+        surroundings: Surroundings<'_, '_, '_>,
         updater: &mut Updater<'_, '_, '_>,
         index: usize,
     ) {
-        let (now, latest, mut it) = (turn.now(), turn.latest(), self.plan.moves[index].clone());
-        let (partition, topic) =
-            (latest.partition(it.id), latest.topic(it.id.topic).map_or("", |topic| topic.name()));
-        // Other replicas can be empty or catching up.
-        if let Some(now) =
-            partition.and_then(|own| readings.sizes.largest(&[own.leader()], topic, it.id.index))
-        {
-            let least = if now.measured_ms < MIN_MEASUREMENT_MS { it.writes } else { 0 };
-            (it.size, it.writes) = (now.size, now.write_rate().max(least));
+        let Surroundings { turn, brokers, judge, readings } = surroundings;
+        let latest = turn.latest();
+        let mut planned = self.plan.moves[index].clone();
+        let topic = latest.topic(planned.id.topic).map_or("", |topic| topic.name());
+        let is_cancelled = self.state == State::Cancelled
+            || (is_orphaned(latest, &planned) && self.is_running(turn));
+        let mut stage = Stage::Deleted;
+        let mut outcome = Outcome::IDLE;
+        if let Some(partition) = latest.partition(planned.id) {
+            update_size(&mut planned, readings, topic, partition);
+            let planned = &planned;
+            let visit = Visit { turn, brokers, judge, readings, index, planned, topic, partition };
+            stage = self.stage(&visit);
+            outcome = self.act(&visit, updater, stage, is_cancelled);
         }
-        let it = &it;
-        let visit = partition.map(|partition| Visit {
-            turn,
-            brokers,
-            readings,
-            index,
-            it,
-            topic,
-            partition,
-        });
-        let is_cancelled =
-            self.state == State::Cancelled || (is_orphaned(latest, it) && self.is_running(turn));
-        let stage = visit.as_ref().map_or(Stage::Deleted, |visit| self.stage(visit));
-        let (is_active, wait) = match (stage, &visit) {
-            (_, Some(visit)) if is_cancelled && it.can_revert(visit.partition) => {
-                self.revert(visit, updater, "reverting a move")
+
+        let Outcome { is_active, wait } = outcome;
+        self.set_active(turn.now(), &planned, is_active);
+        let is_pending = stage == Stage::Pending && !is_cancelled;
+        self.pass.is_open |= is_active || wait.is_some() || is_pending;
+        match wait {
+            None => self.pass.advances |= is_active,
+            Some(wait) => {
+                // The wait for an election ends by itself.
+                self.pass.advances |= wait == Wait::Election;
+                self.pass.add_wait(latest, &planned, wait);
             }
-            (Stage::Running, Some(visit)) => self.watch(visit, updater, is_cancelled),
-            (Stage::Pending, Some(visit)) if self.is_running(turn) => self.advance(visit, updater),
-            (Stage::Done, Some(visit)) if self.is_running(turn) => {
-                (false, self.elect(visit, updater))
-            }
-            _ => (false, None),
-        };
-        if is_active != self.active.contains_key(&it.id) {
-            self.outdated.insert(it.id.topic);
         }
-        if is_active {
-            self.active.entry(it.id).or_insert((now, it.clone())).1 = it.clone();
-        } else if self.active.remove(&it.id).is_some() {
-            self.claims.release(now, it);
+        self.account(turn.now(), index, stage, is_active);
+    }
+
+    fn act(
+        &mut self,
+        visit: &Visit<'_, '_, '_>,
+        updater: &mut Updater<'_, '_, '_>,
+        stage: Stage,
+        is_cancelled: bool,
+    ) -> Outcome {
+        if is_cancelled && visit.planned.can_revert(visit.partition) {
+            return self.revert(visit, updater, "reverting a move");
         }
-        self.pass.is_open |=
-            is_active || wait.is_some() || (stage == Stage::Pending && !is_cancelled);
-        self.pass.advances |= wait.map_or(is_active, |wait| wait == Wait::Election);
-        wait.into_iter().for_each(|wait| self.pass.add_wait(latest, it, wait));
-        self.account(now, index, stage, is_active);
+        let is_running = self.is_running(visit.turn);
+        match stage {
+            Stage::Running => self.watch(visit, updater, is_cancelled),
+            Stage::Pending if is_running => self.advance(visit, updater),
+            Stage::Done if is_running => self.elect(visit, updater),
+            _ => Outcome::IDLE,
+        }
     }
 
     /// Returns the stage, where a skipped move counts as changed, and logs the end of a move.
     fn stage(&self, visit: &Visit<'_, '_, '_>) -> Stage {
-        let Visit { turn, it, topic, partition, index, .. } = *visit;
-        let skip = |reason| (Stage::Changed, reason);
-        let (stage, end) = match it.stage(Some(partition)) {
-            Stage::Pending if is_orphaned(turn.latest(), it) => {
-                skip("skipping a move: a broker was unregistered")
+        let stage = visit.planned.stage(Some(visit.partition));
+        let is_new = self.histories[visit.index].ended.is_none();
+        if let Some(reason) = self.reason_to_skip(visit, stage) {
+            if is_new {
+                visit.log(&format!("skipping a move: {reason}"));
             }
-            Stage::Pending if it.is_below(min_insync_replicas(turn, topic)) => {
-                skip("skipping a move: the minimum ISR is too high")
-            }
-            Stage::Pending if self.histories[index].reverts >= MAX_REVERTS => {
-                skip("skipping a move: its directory has failed or keeps filling")
-            }
-            Stage::Pending
-                if self.plan.heals() && it.donors().all(|id| partition.isr().contains(&id)) =>
-            {
-                skip("skipping a move: the old replica is in sync again")
-            }
-            Stage::Changed => skip("skipping a move: a client has moved the partition"),
-            Stage::Done if !matches!(self.phase, Phase::Surveying { .. }) => {
-                (Stage::Done, "a move is done")
-            }
-            stage => return stage,
-        };
-        if self.histories[index].ended.is_none() {
-            visit.log(end);
+            return Stage::Changed;
+        }
+        // The first pass finds what an earlier leader has already logged.
+        let is_surveying = matches!(self.phase, Phase::Surveying { .. });
+        if stage == Stage::Done && is_new && !is_surveying {
+            visit.log("a move is done");
         }
         stage
     }
 
-    fn revert(
+    fn reason_to_skip(&self, visit: &Visit<'_, '_, '_>, stage: Stage) -> Option<&'static str> {
+        let Visit { turn, planned, topic, partition, index, .. } = *visit;
+        if stage == Stage::Changed {
+            Some("a client has moved the partition")
+        } else if stage != Stage::Pending {
+            None
+        } else if is_orphaned(turn.latest(), planned) {
+            Some("a broker was unregistered")
+        } else if planned.is_below(min_insync_replicas(turn, topic)) {
+            Some("the minimum ISR is too high")
+        } else if self.histories[index].reverts >= MAX_REVERTS {
+            Some("its directory has failed or keeps filling")
+        } else if self.plan.heals() && planned.donors().all(|id| partition.isr().contains(&id)) {
+            Some("the old replica is in sync again")
+        } else {
+            None
+        }
+    }
+
+    pub(super) fn revert(
         &mut self,
         visit: &Visit<'_, '_, '_>,
         updater: &mut Updater<'_, '_, '_>,
         event: &str,
     ) -> Outcome {
-        updater.revert_move(visit.partition, &visit.it.from);
+        updater.revert_move(visit.partition, &visit.planned.from);
         visit.log(event);
-        (self.pass.is_open, self.pass.advances) = (true, true);
-        (false, None)
+        self.pass.is_open = true;
+        self.pass.advances = true;
+        Outcome::IDLE
     }
 
-    /// Lets a running move continue, unless it does harm.
-    fn watch(
-        &mut self,
-        visit: &Visit<'_, '_, '_>,
-        updater: &mut Updater<'_, '_, '_>,
-        is_cancelled: bool,
-    ) -> Outcome {
-        let Visit { turn, it, topic, partition, index, .. } = *visit;
-        self.claims.renew(topic, it);
-        if let Some((harm, reverts)) = self.harm(visit).filter(|_| self.plan.damage.is_none()) {
-            if it.can_revert(partition) {
-                self.histories[index].reverts =
-                    self.histories[index].reverts.saturating_add(reverts);
-                self.claims.release(turn.now(), it);
-                return self.revert(visit, updater, &format!("reverting a move: it {harm}"));
-            }
-            self.pass.alarm = Some(format!(
-                "the move of {topic}-{} {harm}, and cannot be reverted, because a new replica stands \
-                 in for an old one. Remove the cause, or bring the old replicas back in sync",
-                it.id.index
-            ));
-        } else if visit.forgets_directory() && it.can_revert(partition) && self.is_running(turn) {
-            self.claims.release(turn.now(), it);
-            return self.revert(
-                visit,
-                updater,
-                "reverting a move: its receiver has stopped before it chose a directory",
-            );
-        }
-        let since = self.active.get(&it.id).map_or(turn.now(), |it| it.0);
-        self.pass.add_running(turn.latest(), it, turn.now().since(since));
-        self.pass.unmeasured.extend(it.receivers().filter(|_| visit.awaits_size()));
-        let is_unwatched = |id: &i32| {
-            matches!(visit.readings.of(turn, *id), Reading::Silent)
-                && visit.readings.sizes.0.contains_key(id)
-        };
-        if let Some(id) = it.receivers().find(is_unwatched) {
-            self.pass.status.problem =
-                format!("broker {id} receives replicas, but no longer reports its free space");
-        }
-        match visit.obstacle() {
-            // A move that can neither return nor end becomes an ordinary reassignment.
-            Some(_) if is_cancelled => (false, None),
-            wait => (true, wait),
-        }
-    }
-
-    /// Returns the reason to revert a running move, and how much that counts against a retry.
-    fn harm(&self, visit: &Visit<'_, '_, '_>) -> Option<(String, u8)> {
-        let Visit { turn, readings, it, topic, partition, .. } = *visit;
-        let minimum = min_insync_replicas(turn, topic);
-        let is_due = |id: &i32| {
-            self.active
-                .get(&it.id)
-                .is_some_and(|(since, _)| *since + CREATION < readings.sources[id].read_at)
-        };
-        let lacks_replica = |id: &i32| matches!(readings.of(turn, *id), Reading::Current(disks) if is_due(id) && disks.replica(topic, it.id.index).is_none());
-        if let Some(id) = it.receivers().find(|id| visit.has_lost_directory(*id)) {
-            Some((
-                format!("has lost its new replica with a log directory of broker {id}"),
-                MAX_REVERTS,
-            ))
-        } else if let Some(id) = it.receivers().find(lacks_replica) {
-            Some((format!("has not created a replica on broker {id}"), 1))
-        } else if it.is_below(minimum) && partition.isr().len().min(it.to.len()) < minimum {
-            Some((format!("keeps the partition below min.insync.replicas={minimum}"), 0))
-        } else {
-            let id = self.claims.overflow(turn, readings, it)?;
-            Some((format!("would fill a log directory of broker {id}"), 1))
-        }
-    }
-
-    /// Admits a pending move, or starts an admitted one.
-    fn advance(&mut self, visit: &Visit<'_, '_, '_>, updater: &mut Updater<'_, '_, '_>) -> Outcome {
-        let Visit { turn, readings, it, topic, partition, .. } = *visit;
-        if !self.active.contains_key(&it.id) {
-            let wait = self.admit(visit).err();
-            if wait == Some(Wait::Turn) && can_finish(it.writes, self.status.rate.unsigned_abs()) {
-                self.pass.queued.extend(it.receivers());
-                if partition.isr().len() < it.from.len() {
-                    self.pass.urgent.extend(it.receivers().chain([partition.leader()]));
-                }
-            }
-            return (wait.is_none(), wait);
-        }
-        let overload = self.pass.is_overloaded(it, partition.leader()).then_some(Wait::Turn);
-        match visit
-            .obstacle()
-            .or(overload)
-            .map_or_else(|| self.claims.is_ready(turn, readings, it), Err)
-        {
-            Err(wait) => (false, Some(wait)),
-            Ok(_) if !stored::is_throttled(turn.latest(), topic, it) => {
-                (true, (!self.outdated.contains(&it.id.topic)).then_some(Wait::Throttle))
-            }
-            Ok(false) => (true, None),
-            Ok(true) => {
-                updater.start_move(partition, &it.to);
-                self.claims.renew(topic, it);
-                visit.log("starting a move");
-                (true, None)
-            }
-        }
-    }
-
-    /// Gives a pending move its turn, or returns why it waits.
-    fn admit(&mut self, visit: &Visit<'_, '_, '_>) -> Result<(), Wait> {
-        let Visit { turn, readings, it, topic, partition, index, .. } = *visit;
-        if let Phase::Surveying { .. } = self.phase {
-            return Err(visit.obstacle().unwrap_or(Wait::Turn));
-        }
-        let Executor { plan, pass, previous, .. } = self;
-        let is_placed = |id| {
-            plan.placed
-                .get(&id)
-                .zip(turn.latest().broker(id))
-                .is_some_and(|(it, now)| it.epoch == now.epoch())
-        };
-        // A command may have read a broker that this leader has not read since.
-        let is_blind = |id| match readings.of(turn, id) {
-            Reading::Silent => plan.free.contains_key(&id) && !readings.sizes.0.contains_key(&id),
-            reading => matches!(reading, Reading::Unreadable),
-        };
-        let (size, mut full) = (plan.moves[index].size, None);
-        for id in it.receivers().filter(|_| size > 0) {
-            let reserved = pass.reserved.entry(id).or_default();
-            *reserved += size.cast_signed();
-            let needed =
-                u64::try_from(*reserved + previous.used.get(&id).unwrap_or(&0)).unwrap_or(0);
-            let needs_sizes = plan
-                .placed
-                .get(&id)
-                .is_some_and(|it| !is_placed(id) || it.budget.is_some_and(|free| needed > free));
-            if plan.free.get(&id).is_some_and(|free| needed > *free) {
-                full = Some(Wait::Space(id));
-            } else if needs_sizes && is_blind(id) {
-                full = Some(Wait::Sizes(id));
-            }
-        }
-        visit.obstacle().or(full).map_or(Ok(()), Err)?;
-        let (leader, is_urgent) = (partition.leader(), partition.isr().len() < it.from.len());
-        let yields = (!is_urgent && it.receivers().chain([leader]).any(|id| previous.urgent.contains(&id)))
-            // A move that cannot catch up would keep its receivers from all others.
-            || (!can_finish(it.writes, self.status.rate.unsigned_abs()) && it.receivers().any(|id| previous.queued.contains(&id)));
-        let awaits_size =
-            it.receivers().any(|id| visit.awaits_size() || previous.unmeasured.contains(&id));
-        if yields || awaits_size || pass.is_busy(it, leader) || self.changes >= MAX_CHANGES {
-            return Err(Wait::Turn);
-        }
-        let receivers = it.receivers().filter(|id| !is_blind(*id));
-        self.claims.admit(
-            (turn, readings),
-            (topic, it),
-            receivers,
-            &previous.largest,
-            is_placed,
-        )?;
-        self.changes += 1;
-        pass.occupy(turn.latest(), it, partition);
-        Ok(())
-    }
-
-    fn elect(
-        &mut self,
-        visit: &Visit<'_, '_, '_>,
-        updater: &mut Updater<'_, '_, '_>,
-    ) -> Option<Wait> {
-        let (Visit { turn, it, partition, index, .. }, removals) =
-            (visit, visit.brokers.removals());
-        if !self.histories[*index].has_elected
-            && partition.leader() != it.to[0]
-            && partition.isr().contains(&it.to[0])
-            && !removals.demoted.contains(&it.to[0])
-        {
-            if turn.now() < self.elects_from
-                || removals.catching_up.contains(&it.id)
-                || self.changes >= MAX_CHANGES
-            {
-                return Some(Wait::Election);
+    /// Gives a move that is done its one chance to elect the preferred leader.
+    fn elect(&mut self, visit: &Visit<'_, '_, '_>, updater: &mut Updater<'_, '_, '_>) -> Outcome {
+        let Visit { turn, planned, partition, index, .. } = *visit;
+        let removals = visit.brokers.removals();
+        let preferred = planned.to[0];
+        let is_due = !self.histories[index].has_elected
+            && partition.leader() != preferred
+            && partition.isr().contains(&preferred)
+            && !removals.demoted.contains(&preferred);
+        if is_due {
+            let may_lag =
+                turn.now() < self.elects_from || removals.catching_up.contains(&planned.id);
+            if may_lag || self.changes >= MAX_CHANGES {
+                return Outcome::waiting(Wait::Election);
             }
             self.changes += 1;
-            updater.elect_preferred(*partition);
+            updater.elect_preferred(partition);
         }
-        self.histories[*index].has_elected = true;
-        None
+        self.histories[index].has_elected = true;
+        Outcome::IDLE
+    }
+
+    /// Keeps the throttles and the claims in step with a move.
+    fn set_active(&mut self, now: Instant, planned: &Move, is_active: bool) {
+        let previous = self.active.remove(&planned.id);
+        if is_active != previous.is_some() {
+            self.outdated.insert(planned.id.topic);
+        }
+        if is_active {
+            let since = previous.map_or(now, |(since, _)| since);
+            self.active.insert(planned.id, (since, planned.clone()));
+        } else if previous.is_some() {
+            self.claims.release(now, planned);
+        }
     }
 
     /// Adds a move to the counts and to the used space.
     fn account(&mut self, now: Instant, index: usize, stage: Stage, is_active: bool) {
-        let (it, Progress { status, used, frees_space, .. }) =
-            (&self.plan.moves[index], &mut self.pass);
-        let (size, bytes) = (it.size.cast_signed(), it.bytes().cast_signed());
-        match stage {
-            Stage::Deleted | Stage::Changed => status.skipped += 1,
-            _ => status.total_bytes = status.total_bytes.saturating_add(bytes),
+        let planned = &self.plan.moves[index];
+        let pass = &mut self.pass;
+        let size = planned.size.cast_signed();
+        let bytes = planned.bytes().cast_signed();
+        if matches!(stage, Stage::Deleted | Stage::Changed) {
+            pass.status.skipped += 1;
+        } else {
+            pass.status.total_bytes = pass.status.total_bytes.saturating_add(bytes);
         }
         if stage == Stage::Done {
-            status.done += 1;
-            status.done_bytes = status.done_bytes.saturating_add(bytes);
+            pass.status.done += 1;
+            pass.status.done_bytes = pass.status.done_bytes.saturating_add(bytes);
         }
         if is_active || stage == Stage::Done {
-            it.receivers().for_each(|id| *used.entry(id).or_default() += size);
+            for id in planned.receivers() {
+                *pass.used.entry(id).or_default() += size;
+            }
         }
-        let ended = &mut self.histories[index].ended;
-        *ended = (!matches!(stage, Stage::Pending | Stage::Running)).then(|| ended.unwrap_or(now));
-        match ended.filter(|_| stage != Stage::Changed) {
-            Some(at) if now < at + DELETION_DELAY => *frees_space = true,
-            Some(_) => it.donors().for_each(|id| *used.entry(id).or_default() -= size),
-            None => {}
+        let history = &mut self.histories[index];
+        if matches!(stage, Stage::Pending | Stage::Running) {
+            history.ended = None;
+            return;
+        }
+        let ended = *history.ended.get_or_insert(now);
+        // A skipped move leaves its old replicas where they are.
+        if stage == Stage::Changed {
+            return;
+        }
+        if now < ended + DELETION_DELAY {
+            pass.frees_space = true;
+            return;
+        }
+        for id in planned.donors() {
+            *pass.used.entry(id).or_default() -= size;
         }
     }
 }
 
-fn is_orphaned(latest: &Metadata, it: &Move) -> bool {
-    it.to.iter().any(|id| latest.broker(*id).is_none())
+/// Replaces the planned figures by the leader's. Other replicas can be empty or catching up.
+fn update_size(planned: &mut Move, readings: &Readings, topic: &str, partition: Partition<'_>) {
+    let Some(replica) = readings.sizes.largest(&[partition.leader()], topic, planned.id.index)
+    else {
+        return;
+    };
+    let least = if replica.measured_ms < MIN_MEASUREMENT_MS { planned.writes } else { 0 };
+    planned.size = replica.size;
+    planned.writes = replica.write_rate().max(least);
+}
+
+fn is_orphaned(latest: &Metadata, planned: &Move) -> bool {
+    planned.to.iter().any(|id| latest.broker(*id).is_none())
 }
 
 impl Visit<'_, '_, '_> {
-    fn log(&self, event: &str) {
-        let (turn, topic, Move { from, to, id, .. }) = (self.turn, self.topic, self.it);
+    pub(super) fn log(&self, event: &str) {
+        let Visit { turn, topic, .. } = *self;
+        let Move { from, to, id, .. } = self.planned;
         audit!(turn, topic, partition = id.index, ?from, ?to, "{event}");
     }
 
-    fn awaits_size(&self) -> bool {
+    pub(super) fn awaits_size(&self) -> bool {
         let leader = self.partition.leader();
-        leader != NO_LEADER && matches!(self.readings.of(self.turn, leader), Reading::Awaited)
+        leader != NO_LEADER
+            && matches!(self.readings.of(self.turn, leader), Reading::Unavailable(_))
     }
 
-    fn has_lost_directory(&self, id: i32) -> bool {
+    pub(super) fn has_lost_directory(&self, id: i32) -> bool {
         self.turn.latest().broker(id).is_some()
             && is_replica_lost(self.turn.latest(), self.partition, id)
     }
 
-    /// Whether a receiver would create the replica after a restart, and so in any directory.
-    fn forgets_directory(&self) -> bool {
-        self.it.receivers().filter_map(|id| self.turn.latest().broker(id)).any(|it| {
-            it.is_fenced()
-                && it.directories().len() > 1
-                && self.partition.directory_of(it.id()) == Some(default_directory(Some(it)))
-        })
+    /// Whether the partition lacks in-sync replicas, so that its move goes first.
+    pub(super) fn is_urgent(&self) -> bool {
+        self.partition.isr().len() < self.planned.from.len()
     }
 
     /// Returns what keeps a move from starting or, if it runs, from ending.
-    fn obstacle(&self) -> Option<Wait> {
-        let (Visit { brokers, it, partition, .. }, latest) = (self, self.turn.latest());
+    pub(super) fn obstacle(&self) -> Option<Wait> {
+        let Visit { planned, partition, .. } = *self;
         if partition.leader() == NO_LEADER {
             return Some(Wait::Leader);
         }
-        let (has_started, lags) =
-            (partition.is_reassigning(), |id: &i32| !partition.isr().contains(id));
-        let can_receive = |id| {
-            let broker = latest.broker(id).filter(|broker| brokers.is_active(broker));
-            broker.is_some_and(|it| {
-                has_started || !(is_cordoned(it) || flags::DRAINING.is_set(latest, id))
-            })
-        };
-        if let Some(id) = it.receivers().find(|id| !can_receive(*id)) {
+        if let Some(wait) = planned.receivers().find_map(|id| self.obstacle_at(id)) {
+            return Some(wait);
+        }
+        let has_started = partition.is_reassigning();
+        let lags = |id: i32| !partition.isr().contains(&id);
+        // A degraded partition gets extra load only from a move that adds an in-sync copy.
+        let repairs = planned.to.len() > planned.from.len() || planned.donors().any(lags);
+        let is_optional = !(has_started || repairs || planned.starts_from(&planned.to));
+        let lowers_factor = planned.to.len() < planned.from.len();
+        // Waiting does not bring a failed directory back.
+        let is_needed = |id: i32| lowers_factor || (is_optional && !self.has_lost_directory(id));
+        let mut staying = planned.from.iter().copied().filter(|id| planned.to.contains(id));
+        staying.find(|id| lags(*id) && is_needed(*id)).map(Wait::Isr)
+    }
+
+    /// Returns what keeps one receiver from getting its replica.
+    fn obstacle_at(&self, id: i32) -> Option<Wait> {
+        let latest = self.turn.latest();
+        let Some(broker) = latest.broker(id).filter(|broker| self.brokers.is_active(broker)) else {
             return Some(Wait::Receiver(id));
-        } else if let Some(id) =
-            it.receivers().find(|id| has_started && self.has_lost_directory(*id))
-        {
+        };
+        let condition = self.judge.condition(broker);
+        let is_unfit = !condition.permits(Permission::Receive);
+        if !self.partition.is_reassigning() {
+            if is_cordoned(broker) || flags::DRAINING.is_set(latest, id) {
+                return Some(Wait::Receiver(id));
+            }
+            return is_unfit.then_some(Wait::Unfit(id, condition));
+        }
+        if self.has_lost_directory(id) {
             return Some(Wait::Isr(id));
         }
-        // A degraded partition gets extra load only from a move that adds an in-sync copy.
-        let repairs = it.to.len() > it.from.len() || it.donors().any(|id| lags(&id));
-        let is_optional = !(has_started || repairs || it.starts_from(&it.to));
-        // Waiting does not bring a failed directory back.
-        let is_needed =
-            |id| it.to.len() < it.from.len() || (is_optional && !self.has_lost_directory(id));
-        it.from
-            .iter()
-            .find(|id| it.to.contains(id) && lags(id) && is_needed(**id))
-            .map(|id| Wait::Isr(*id))
+        // A new leader knows no broker at first, but their copies go on.
+        let is_stuck = is_unfit
+            && condition.permits(Permission::Decide)
+            && !self.partition.isr().contains(&id);
+        is_stuck.then_some(Wait::Unfit(id, condition))
     }
 }

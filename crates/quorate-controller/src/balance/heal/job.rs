@@ -2,31 +2,35 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_balance::{BrokerState, Layout, Partition};
-use quorate_metadata::{Metadata, NO_LEADER, PartitionId, TOPIC_RESOURCE};
+use quorate_balance::{BrokerState, Error, Layout, Partition};
+use quorate_metadata::{Metadata, NO_LEADER, PartitionId};
 
 use super::memory::Drain;
 use crate::balance::sizes::capacity_for;
-use crate::balance::{Fill, Sizes, Stage, StoredPlan, hold, layout};
+use crate::balance::{Fill, Kind, PlanError, Selection, Sizes, Stage, StoredPlan, hold, layout};
 use crate::brokers::Condition;
-use crate::configs::schema::MIN_INSYNC_REPLICAS;
 
 const NO_SIZES: &str =
-    "the controller cannot read the sizes of all brokers; see quorate.broker.client.config";
+    "the controller cannot read the sizes of any broker; see quorate.broker.client.config";
 
+/// A plan, or the words for why there is none.
 pub(super) type Outcome = Result<StoredPlan, String>;
+
+enum Failure {
+    Planner(PlanError),
+    NoMoves,
+}
 
 pub(super) struct Job {
     pub(super) metadata: Metadata,
-    pub(super) sizes: Sizes,
-    /// The brokers that no longer report their sizes. They receive nothing.
-    pub(super) silent: Vec<i32>,
+    /// The known disks, or `None` if this controller was never meant to see any.
+    pub(super) sizes: Option<Sizes>,
     /// The running brokers whose condition lets them receive nothing.
     pub(super) unfit: Vec<(i32, Condition)>,
+    /// They may stop for maintenance at any time, so they receive only what no other can take.
+    pub(super) demoted: Vec<i32>,
     /// The brokers that choose their directories themselves.
     pub(super) refusing: Vec<i32>,
-    /// Whether some broker's sizes were never readable.
-    pub(super) lacks_sizes: bool,
     pub(super) default_min_isr: usize,
     pub(super) id: u64,
 }
@@ -36,135 +40,223 @@ impl Job {
     /// that this plan repairs. Returns `None` if no partition is left.
     pub(super) fn heal(&self, brokers: &BTreeSet<i32>, trusts_plan: bool) -> Option<Outcome> {
         let metadata = &self.metadata;
-        let is_fenced = |id: &i32| metadata.broker(*id).is_none_or(|it| it.is_fenced());
+        let is_fenced = |id: &i32| metadata.broker(*id).is_none_or(|broker| broker.is_fenced());
         let dead = Vec::from_iter(brokers.iter().copied().filter(is_fenced));
-        let mut is_needed = false;
+        let is_gone =
+            |partition: &Partition, id: &i32| dead.contains(id) || partition.lost.contains(id);
         let stored = StoredPlan::read(metadata).unwrap_or_default();
-        let mut layout = self.layout(&dead, |it| {
-            it.lost.retain(|id| brokers.contains(id));
-            let planned = metadata
-                .topic_by_name(&it.topic)
-                .and_then(|topic| stored.find(PartitionId::new(topic.id(), it.partition)));
-            let is_gone = |id: &i32| dead.contains(id) || it.lost.contains(id);
-            if let Some(planned) = planned
-                && let now @ Some(partition) = metadata.partition(planned.id)
-                && matches!(planned.stage(now), Stage::Pending | Stage::Running)
+        let mut layout = layout(metadata, &dead);
+        let mut is_needed = false;
+        for partition in &mut layout.partitions {
+            partition.lost.retain(|id| brokers.contains(id));
+            let topic = metadata.topic_by_name(&partition.topic);
+            let id = topic.map(|topic| PartitionId::new(topic.id(), partition.partition));
+            if let Some(planned) = id.and_then(|id| stored.find(id))
+                && let Some(state) = metadata.partition(planned.id)
+                && matches!(planned.stage(Some(state)), Stage::Pending | Stage::Running)
             {
-                if trusts_plan && !planned.to.iter().any(is_gone) {
-                    return false;
+                if trusts_plan && !planned.to.iter().any(|id| is_gone(partition, id)) {
+                    partition.pinned = true;
+                    continue;
                 }
-                it.pinned = partition.leader() == NO_LEADER
-                    || (partition.is_reassigning() && !planned.can_revert(partition));
-                it.replicas.clone_from(&planned.from);
+                let is_irreversible = state.is_reassigning() && !planned.can_revert(state);
+                partition.pinned = state.leader() == NO_LEADER || is_irreversible;
+                partition.replicas.clone_from(&planned.from);
             }
-            is_needed |= it.replicas.iter().any(is_gone);
-            it.lost.retain(|_| !self.lacks_sizes);
-            it.replicas.iter().any(|id| dead.contains(id) || it.lost.contains(id))
+            is_needed |= partition.replicas.iter().any(|id| is_gone(partition, id));
+            if self.sizes.is_none() {
+                // A failed directory may be a full one, and its replicas would fill the next.
+                partition.lost.clear();
+            }
+        }
+        if !is_needed {
+            return None;
+        }
+        if dead.is_empty() && self.sizes.is_none() {
+            return Some(Err(format!("a failed directory may be a full one, and {NO_SIZES}")));
+        }
+        layout.repair_only = true;
+        Selection::new(metadata, &mut layout, Some(self.default_min_isr), |partition| {
+            partition.replicas.iter().any(|id| is_gone(partition, id))
         });
-        if !is_needed || (dead.is_empty() && self.lacks_sizes) {
-            return is_needed
-                .then(|| Err(format!("a failed directory may be a full one, and {NO_SIZES}")));
-        }
-        let whole = self.plan(&layout, "heal");
-        let (mut outcome, mut open) = (
-            whole.clone(),
-            Vec::from_iter(
-                (0..layout.partitions.len()).filter(|it| !layout.partitions[*it].pinned),
-            ),
-        );
-        // If not all partitions fit, the smaller ones may. Later attempts continue with the rest.
-        open.sort_by_key(|it| layout.partitions[*it].size);
-        while open.len() > 1 && outcome.as_ref().is_err_and(|it| it.starts_with("too little space"))
-        {
-            open.drain(open.len() / 2..).for_each(|it| layout.partitions[it].pinned = true);
-            outcome = self.plan(&layout, "heal");
-        }
-        Some(outcome.or(whole).map_err(|reason| self.explain(reason)))
+        Some(self.spare_demoted(layout, |layout| self.plan_what_fits(layout)))
     }
 
     pub(super) fn drain(&self, drain: &Drain) -> Outcome {
-        if drain.had_sizes && self.lacks_sizes {
+        if drain.had_sizes && self.sizes.is_none() {
             return Err(format!("it was planned with sizes, and {NO_SIZES}"));
         }
-        let layout = self.layout(&[], |it| {
-            it.lost.retain(|id| drain.brokers.contains(id));
-            it.replicas.iter().any(|id| drain.brokers.contains(id))
-        });
-        self.plan(&layout, "drain").map_err(|reason| self.explain(reason))
+        let brokers = Vec::from_iter(drain.brokers.iter().copied());
+        let mut layout = layout(&self.metadata, &[]);
+        for partition in &mut layout.partitions {
+            // The failed directories of other brokers wait for their own healing delay.
+            partition.lost.retain(|id| brokers.contains(id));
+        }
+        Selection::for_drain(&self.metadata, &mut layout, &brokers, Some(self.default_min_isr));
+        self.spare_demoted(layout, |layout| self.plan(&layout, Kind::Drain))
     }
 
-    /// Also pins the selected partitions that lack a broker, or are below their minimum ISR.
-    fn layout(&self, dead: &[i32], mut select: impl FnMut(&mut Partition) -> bool) -> Layout {
-        let mut layout = layout(&self.metadata, dead);
-        hold(&mut layout, &self.silent);
-        hold(&mut layout, &Vec::from_iter(self.unfit.iter().map(|(id, _)| *id)));
-        let states: BTreeMap<_, _> = layout.brokers.iter().map(|it| (it.id, it.state)).collect();
-        let active = states.values().filter(|it| **it == BrokerState::Active).count();
-        for it in &mut layout.partitions {
-            let is_selected = select(it);
-            let own = self.metadata.config(TOPIC_RESOURCE, &it.topic, MIN_INSYNC_REPLICAS.name);
-            let min_isr =
-                own.and_then(|text| text.trim().parse().ok()).unwrap_or(self.default_min_isr);
-            let held =
-                it.replicas.iter().filter(|id| states.get(id) == Some(&BrokerState::Held)).count();
-            it.pinned |= !is_selected
-                || !(min_isr..=active + held).contains(&it.replicas.len())
-                || it.replicas.iter().any(|id| !states.contains_key(id));
+    /// Plans without the demoted brokers if that gives any plan, and otherwise with them.
+    fn spare_demoted(
+        &self,
+        mut layout: Layout,
+        plan: impl Fn(Layout) -> Result<StoredPlan, Failure>,
+    ) -> Outcome {
+        self.restrict(&mut layout);
+        if !self.demoted.is_empty() {
+            let mut spared = layout.clone();
+            hold(&mut spared, &self.demoted);
+            if let Ok(stored) = plan(spared) {
+                return Ok(stored);
+            }
         }
-        layout.repair_only = true;
-        self.sizes.apply(&mut layout);
+        plan(layout).map_err(|failure| self.explain(&failure))
+    }
+
+    /// Applies what is known about the receivers.
+    fn restrict(&self, layout: &mut Layout) {
+        hold(layout, &Vec::from_iter(self.unfit.iter().map(|(id, _)| *id)));
+        let Some(sizes) = &self.sizes else { return };
+        hold(layout, &sizes.unread(&self.metadata));
+        sizes.pin_unknown(&self.metadata, layout);
+        sizes.apply(layout);
         let loads = layout.loads();
-        for it in layout.brokers.iter_mut().filter(|it| self.refusing.contains(&it.id)) {
-            let least = self
-                .sizes
-                .0
-                .get(&it.id)
-                .and_then(|disks| disks.open().map(|it| disks.space(it, Fill::Planned)).min());
-            it.capacity =
-                Some(capacity_for(loads[&it.id].bytes + least.unwrap_or(0).max(0).unsigned_abs()));
+        for broker in &mut layout.brokers {
+            if let Some(disks) = sizes.0.get(&broker.id)
+                && self.refusing.contains(&broker.id)
+            {
+                // It may put all its new replicas into its fullest directory.
+                let spaces = disks.open().map(|directory| disks.space(directory, Fill::Planned));
+                let least = spaces.min().unwrap_or(0).max(0).unsigned_abs();
+                broker.capacity = Some(capacity_for(loads[&broker.id].bytes + least));
+            }
         }
-        layout
+    }
+
+    /// Plans for as many partitions as have a place. Later attempts continue with the rest.
+    fn plan_what_fits(&self, mut layout: Layout) -> Result<StoredPlan, Failure> {
+        pin_without_receiver(&mut layout);
+        let mut first_failure = None;
+        loop {
+            let error = match self.plan(&layout, Kind::Heal) {
+                Ok(stored) => return Ok(stored),
+                Err(Failure::Planner(error)) => error,
+                Err(failure) => return Err(first_failure.unwrap_or(failure)),
+            };
+            let has_pinned = match &error {
+                PlanError::Planner(Error::TooFewRacks { broker, .. }) => {
+                    pin_needing_rack(&mut layout, *broker)
+                }
+                error => error.lacks_space() && pin_larger_half(&mut layout),
+            };
+            let failure = first_failure.take().unwrap_or(Failure::Planner(error));
+            if !has_pinned {
+                return Err(failure);
+            }
+            first_failure = Some(failure);
+        }
+    }
+
+    fn plan(&self, layout: &Layout, kind: Kind) -> Result<StoredPlan, Failure> {
+        let no_sizes = Sizes::default();
+        let sizes = self.sizes.as_ref().unwrap_or(&no_sizes);
+        let (mut plan, placements) = sizes.plan(layout).map_err(Failure::Planner)?;
+        if kind == Kind::Heal {
+            // A partition whose lost replica has nowhere to go can still get other changes.
+            let dead = layout.brokers.iter().filter(|broker| broker.state == BrokerState::Dead);
+            let dead = Vec::from_iter(dead.map(|broker| broker.id));
+            plan.moves.retain(|planned| {
+                let old = &layout.partitions[planned.index];
+                let mut donors = old.replicas.iter().filter(|id| !planned.replicas.contains(id));
+                donors.any(|id| dead.contains(id) || old.lost.contains(id))
+            });
+        }
+        if plan.moves.is_empty() {
+            return Err(Failure::NoMoves);
+        }
+        let mut stored = StoredPlan::new(&self.metadata, layout, &plan, kind, self.id);
+        for (id, placement) in &placements {
+            stored.set_placed(*id, None, placement);
+        }
+        Ok(stored)
     }
 
     /// Puts the likely cause before the planner's reason.
-    fn explain(&self, mut reason: String) -> String {
-        if let Some((id, condition)) = self.unfit.first() {
-            reason =
-                format!("broker {id} {}, so it receives nothing; {reason}", condition.phrase());
-        }
-        match (&self.silent[..], &self.refusing[..]) {
-            ([], []) => reason,
-            ([], ids) => format!(
-                "the controller needs ALTER on the cluster to choose directories on brokers {ids:?}; without that, {reason}"
-            ),
-            (ids, _) => format!(
-                "the controller can no longer read the disks of brokers {ids:?}, so they receive nothing; check them and quorate.broker.client.config"
-            ),
-        }
-    }
-
-    fn plan(&self, layout: &Layout, kind: &str) -> Outcome {
-        let (mut plan, placements) = self.sizes.plan(layout)?;
-        // A partition whose lost replica has nowhere to go can still get other changes.
-        let dead = Vec::from_iter(
-            layout.brokers.iter().filter(|it| it.state == BrokerState::Dead).map(|it| it.id),
-        );
-        plan.moves.retain(|it| {
-            let old = &layout.partitions[it.index];
-            kind != "heal"
-                || old.replicas.iter().any(|id| {
-                    !it.replicas.contains(id) && (dead.contains(id) || old.lost.contains(id))
-                })
-        });
-        if plan.moves.is_empty() {
-            return Err(
-                "the partitions have no other broker to go to, are offline or being reassigned, \
-                        or have fewer replicas than their minimum ISR"
-                    .to_owned(),
+    fn explain(&self, failure: &Failure) -> String {
+        let mut reason = match failure {
+            Failure::Planner(error) => error.to_string(),
+            Failure::NoMoves => "the partitions have no other broker to go to, are offline or \
+                                 being reassigned, or have fewer replicas than their minimum ISR"
+                .to_owned(),
+        };
+        let unread = self.sizes.as_ref().map(|sizes| sizes.unread(&self.metadata));
+        if let Some(ids) = unread.filter(|ids| !ids.is_empty()) {
+            reason = format!(
+                "the controller cannot read the disks of brokers {ids:?}, so they receive nothing \
+                 (check them and quorate.broker.client.config); {reason}"
+            );
+        } else if !self.refusing.is_empty() {
+            reason = format!(
+                "the controller needs ALTER on the cluster to choose directories on brokers {:?}; \
+                 without that, {reason}",
+                self.refusing
             );
         }
-        let mut stored = StoredPlan::new(&self.metadata, layout, &plan, kind, self.id);
-        placements.iter().for_each(|(id, it)| stored.set_placed(*id, None, it));
-        Ok(stored)
+        match self.unfit.first() {
+            Some((id, condition)) => {
+                format!("broker {id} {}, so it receives nothing; {reason}", condition.phrase())
+            }
+            None => reason,
+        }
     }
+}
+
+/// Pins the partitions for which there are too few brokers, so that they do not stop the others.
+fn pin_without_receiver(layout: &mut Layout) {
+    let states = BTreeMap::from_iter(layout.brokers.iter().map(|broker| (broker.id, broker.state)));
+    let active = states.values().filter(|state| **state == BrokerState::Active).count();
+    for partition in &mut layout.partitions {
+        let replicas = &partition.replicas;
+        let held = replicas.iter().filter(|id| states.get(id) == Some(&BrokerState::Held)).count();
+        // The old replicas of a running move can include a broker that is gone altogether.
+        let has_unknown_broker = replicas.iter().any(|id| !states.contains_key(id));
+        partition.pinned |= replicas.len() > active + held || has_unknown_broker;
+    }
+}
+
+/// Pins the partitions that would crowd a rack, unless they get this held broker. Returns whether
+/// there were any.
+fn pin_needing_rack(layout: &mut Layout, held: i32) -> bool {
+    let racks_of = |wanted: &[BrokerState]| {
+        let brokers = layout.brokers.iter().filter(|broker| wanted.contains(&broker.state));
+        BTreeMap::from_iter(brokers.map(|broker| (broker.id, &broker.rack)))
+    };
+    let staying = racks_of(&[BrokerState::Active, BrokerState::Held]);
+    let open = BTreeSet::from_iter(racks_of(&[BrokerState::Active]).into_values());
+    let Some(needed) = staying.get(&held) else { return false };
+    let mut has_pinned = false;
+    for partition in layout.partitions.iter_mut().filter(|partition| !partition.pinned) {
+        let racks = partition.replicas.iter().filter_map(|id| staying.get(id).copied());
+        let used = BTreeSet::from_iter(racks);
+        if !used.contains(needed) && open.is_subset(&used) {
+            partition.pinned = true;
+            has_pinned = true;
+        }
+    }
+    has_pinned
+}
+
+/// Pins the larger half of the partitions, because the smaller ones may fit. Returns whether there
+/// were several.
+fn pin_larger_half(layout: &mut Layout) -> bool {
+    let mut open = Vec::from_iter(layout.partitions.iter_mut().filter(|own| !own.pinned));
+    if open.len() < 2 {
+        return false;
+    }
+    open.sort_by_key(|partition| partition.size);
+    let half = open.len() / 2;
+    for partition in &mut open[half..] {
+        partition.pinned = true;
+    }
+    true
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use quorate_metadata::{BROKER_RESOURCE, Metadata};
 use quorate_wire::metadata::ConfigRecord;
 
-use crate::balance::{State, StoredPlan, config_record};
+use crate::balance::{Kind, State, StoredPlan, config_record};
 use crate::configs::flags::DRAINING;
 use crate::partitions::is_replica_lost;
 
@@ -28,8 +28,8 @@ pub struct Drain {
 /// The configs `quorate.heal.*`. Parts that cannot be read count as absent.
 #[derive(Debug)]
 pub struct Memory {
-    /// The latest plans that healing has cancelled, as `KIND:ID`, until another plan ends.
-    pub displaced: Vec<String>,
+    /// The kinds and ids of the latest plans that healing has cancelled, until another plan ends.
+    pub displaced: Vec<(Kind, String)>,
     /// The drain to plan again.
     pub resume: Option<Drain>,
     /// The brokers whose healing an operator has stopped, until they work again.
@@ -49,10 +49,10 @@ impl Memory {
                 .map(|rate| Drain { brokers: ids(brokers), rate, had_sizes: sizes != "false" }),
             _ => None,
         };
-        let displaced =
-            get(DISPLACED).split_terminator(',').filter(|it| it.len() <= 65).take(MAX_DISPLACED);
+        let labels = get(DISPLACED).split_terminator(',').filter(|label| label.len() <= 65);
+        let displaced = labels.filter_map(|label| label.split_once(':')).take(MAX_DISPLACED);
         Memory {
-            displaced: displaced.map(str::to_owned).collect(),
+            displaced: displaced.map(|(kind, id)| (Kind::from_name(kind), id.to_owned())).collect(),
             resume,
             declined: ids(get(DECLINED)),
         }
@@ -67,8 +67,9 @@ impl Memory {
             .resume
             .as_ref()
             .map(|it| format!("{}:{}:{}", join(&it.brokers), it.rate, it.had_sizes));
+        let labels = self.displaced.iter().map(|(kind, id)| format!("{}:{id}", kind.name()));
         let all = [
-            (DISPLACED, self.displaced.join(",")),
+            (DISPLACED, Vec::from_iter(labels).join(",")),
             (RESUME, resume.unwrap_or_default()),
             (DECLINED, join(&self.declined)),
         ];
@@ -84,22 +85,24 @@ impl Memory {
 
     /// Notes that healing cancels a plan. `rate` is present if that was running.
     pub(super) fn displace(&mut self, metadata: &Metadata, plan: &StoredPlan, rate: Option<u64>) {
-        self.displaced.retain(|it| !it.starts_with("heal:"));
+        self.displaced.retain(|(kind, _)| *kind != Kind::Heal);
         self.displaced.insert(0, label(plan));
         self.displaced.truncate(MAX_DISPLACED);
-        if !plan.heals() {
-            self.resume = rate.filter(|_| plan.kind == "drain").map(|rate| Drain {
-                brokers: drained(metadata, plan),
-                rate,
-                had_sizes: !plan.free.is_empty(),
-            });
+        match (&plan.kind, rate) {
+            // A drain that an earlier healing has interrupted still resumes.
+            (Kind::Heal, _) => {}
+            (Kind::Drain, Some(rate)) => {
+                let had_sizes = !plan.free.is_empty();
+                self.resume = Some(Drain { brokers: drained(metadata, plan), rate, had_sizes });
+            }
+            _ => self.resume = None,
         }
     }
 
     /// Notes the end of a plan. What an operator has cancelled or replaced does not start again.
     pub(in crate::balance) fn on_removal(&mut self, metadata: &Metadata, plan: &StoredPlan) {
         if self.displaced.contains(&label(plan)) {
-            return self.displaced.retain(|it| !it.starts_with("heal:"));
+            return self.displaced.retain(|(kind, _)| *kind != Kind::Heal);
         }
         let is_cancelled = State::read(metadata) == State::Cancelled;
         self.displaced.retain(|_| plan.heals());
@@ -119,8 +122,8 @@ impl Memory {
     }
 }
 
-fn label(plan: &StoredPlan) -> String {
-    format!("{}:{}", plan.kind, plan.id)
+fn label(plan: &StoredPlan) -> (Kind, String) {
+    (plan.kind.clone(), plan.id.clone())
 }
 
 /// Returns the brokers for which a drain was planned. Its moves also leave other draining brokers,

@@ -181,6 +181,74 @@ fn healing_gives_a_stalled_broker_nothing_and_waits_to_know_it_after_a_failover(
     }
 }
 
+fn with_healing() -> Cluster {
+    with_no_ops(|config| assert!(config.set("quorate.broker.heal.after.ms", "60000").unwrap()))
+}
+
+#[test]
+fn a_demoted_broker_receives_only_what_no_other_can_take() {
+    let cluster = &mut with_healing();
+    let mut partitions = vec![partition(&[1, 2], &[1, 2]); 4];
+    partitions.push(partition(&[1, 2, 3], &[1, 2, 3]));
+    cluster.create(1, partitions);
+    cluster.set(&edits(4, "4", &["quorate.demoted=true"]));
+    cluster.pass(80, &[1, 3, 4]);
+    assert_eq!(cluster.moving(), [0, 1, 2, 3]);
+    for index in 0..4 {
+        assert_eq!(cluster.alter(index, &[1, 3]).error_code, 0);
+    }
+    cluster.pass(80, &[1, 3, 4]);
+    assert_eq!(cluster.partition(4).adding_replicas, [4]);
+}
+
+#[test]
+fn healing_plans_again_once_a_receiver_has_been_stalled_for_the_healing_delay() {
+    let cluster = &mut with_healing();
+    cluster.create(1, vec![partition(&[1, 2], &[1, 2])]);
+    cluster.pass(80, &[1, 3, 4]);
+    let first = cluster.partition(0).adding_replicas[0];
+    let other = 7 - first;
+    let old = cluster.end_offset() - 1;
+    pass_stalled(cluster, 80, first, old, &[1, other]);
+    assert_eq!(cluster.partition(0).adding_replicas, [first]);
+    assert!(cluster.status().waits[0].example.ends_with("which is stalled"));
+    pass_stalled(cluster, 20, first, old, &[1, other]);
+    assert_eq!(cluster.partition(0).adding_replicas, [other]);
+}
+
+#[test]
+fn healing_outwaits_the_restart_of_a_receiver_but_not_its_maintenance() {
+    for (absence, is_replaced) in [(50, false), (90, true)] {
+        let cluster = &mut with_healing();
+        cluster.create(1, vec![partition(&[1, 2], &[1, 2])]);
+        // Two dead brokers among four would look like an outage.
+        for id in 5..=8 {
+            cluster.start(id, true);
+            cluster.set(&edits(4, &id.to_string(), &["quorate.draining=true"]));
+        }
+        cluster.pass(80, &[1, 3, 4, 5, 6, 7, 8]);
+        let first = cluster.partition(0).adding_replicas[0];
+        cluster.set(&edits(4, &first.to_string(), &["quorate.demoted=true"]));
+        let plan = cluster.status().id;
+        cluster.pass(absence, &[1, 7 - first, 5, 6, 7, 8]);
+        assert_eq!(cluster.status().id != plan, is_replaced);
+        assert_eq!(cluster.partition(0).adding_replicas == [7 - first], is_replaced);
+    }
+}
+
+#[test]
+fn a_stored_plan_starts_no_move_to_a_stalled_broker() {
+    let cluster = &mut with_no_ops(|_| {});
+    cluster.create(1, vec![partition(&[1, 2], &[1, 2]); 2]);
+    let pass = stall(cluster, &[4]);
+    pass(cluster, 35);
+    cluster.store(&[&[1, 4], &[1, 3]], &[1, 2, 3]);
+    pass(cluster, 5);
+    assert_eq!(cluster.moving(), [1]);
+    cluster.pass(3, &ALL);
+    assert_eq!(cluster.moving(), [0, 1]);
+}
+
 #[test]
 fn a_shutdown_keeps_its_age_across_a_failover() {
     for (age, stopped_for) in [(100, 495), (700, 0)] {

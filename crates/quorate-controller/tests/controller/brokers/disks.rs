@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use quorate_controller::Controller;
 use quorate_controller::balance::planner::Layout;
-use quorate_controller::balance::{Disks, Sizes, State, StoredPlan, layout};
+use quorate_controller::balance::{Disks, Kind, Sizes, State, StoredPlan, layout};
 use quorate_wire::message::*;
 
 use super::cluster::*;
@@ -55,6 +56,10 @@ impl Hosts {
 
 /// Brokers 1 to 3 have four partitions of size 32. Broker 4 has empty directories of these sizes.
 fn cluster(directories: &[i64]) -> (Cluster, Hosts) {
+    cluster_with(directories, |_| {})
+}
+
+fn cluster_with(directories: &[i64], set: impl FnOnce(&mut Controller)) -> (Cluster, Hosts) {
     let replicas = (0..4).map(|it| (it, (0, 32))).collect();
     let source = Host { directories: vec![(1000, 800)], replicas, ..Default::default() };
     let hosts = Hosts(Arc::new(std::array::from_fn(|_| source.clone().into())));
@@ -66,7 +71,7 @@ fn cluster(directories: &[i64]) -> (Cluster, Hosts) {
     config.set("quorate.broker.heal.after.ms", "60000").unwrap();
     let mut controller = harness::formatted(&[("metadata.version", 33), (ELR, 1)], config);
     controller.set_disk_reader(Box::new(move |inquiry| {
-        let mut host = shared.get(inquiry.broker.broker_id);
+        let mut host = shared.get(inquiry.broker_id);
         let accepts = !host.refuses || inquiry.choices.is_empty();
         host.inquiries += 1;
         host.choices
@@ -77,6 +82,7 @@ fn cluster(directories: &[i64]) -> (Cluster, Hosts) {
             Ok((host.response(), accepts))
         });
     }));
+    set(&mut controller);
     let mut harness = Harness::start(controller, 8 << 20);
     harness.elect();
     let mut cluster = Cluster::on(harness);
@@ -97,7 +103,7 @@ fn fail_directory(c: &mut Cluster, id: i32) {
 fn each_replica_goes_to_a_directory_with_space_also_after_a_restart() {
     let (mut c, hosts) = cluster(&[28, 110, 120, 130]);
     c.pass(5, &ALL);
-    assert_eq!(hosts.get(4).inquiries, 0, "nothing is read without a plan");
+    assert_eq!(hosts.get(4).inquiries, 1, "a broker is seldom read without a plan");
     drain(&mut c);
     for _ in 0..2 {
         let choices = String::from_iter(std::mem::take(&mut hosts.get(4).choices).into_values());
@@ -197,7 +203,7 @@ fn without_readings_the_commands_choices_hold_until_a_restart_or_the_shared_budg
         sizes.apply(&mut layout);
         let (plan, placements) = sizes.plan(&layout).unwrap();
         assert!(directories[0] > 32 || placements[&4].choices.iter().all(|it| it.1 != "0"));
-        let mut stored = StoredPlan::new(c.latest(), &layout, &plan, "drain", 1);
+        let mut stored = StoredPlan::new(c.latest(), &layout, &plan, Kind::Drain, 1);
         stored.set_placed(4, Some(c.epoch(4) - i64::from(restarts)), &placements[&4]);
         hosts.get(4).is_silent = true;
         c.set(&request(&stored.store(c.latest(), 4096, 0)));
@@ -245,7 +251,7 @@ fn healing_copies_only_what_fits() {
 #[test]
 fn a_failed_directory_is_healed_after_the_delay_with_sizes_and_outside_an_outage() {
     for (failed, is_silent, problem) in
-        [(&[3][..], false, ""), (&[3], true, "cannot read the sizes"), (&[2, 3], false, "outage")]
+        [(&[3][..], false, ""), (&[3], true, "cannot read the disks"), (&[2, 3], false, "outage")]
     {
         let (mut c, hosts) = cluster(&[200]);
         hosts.get(4).is_silent = is_silent;
@@ -325,8 +331,72 @@ fn healing_names_a_missing_permission_and_a_broker_that_is_no_longer_readable() 
     assert!(c.status().problem.contains("needs ALTER"), "{:?}", c.status());
     hosts.get(4).is_silent = true;
     c.pass(70, &live);
-    assert!(c.status().problem.contains("can no longer read the disks of brokers [4]"));
+    assert!(c.status().problem.contains("cannot read the disks of brokers [4]"));
     c.set(&plan(c.latest(), &[&[1, 2, 4]], |it| it.brokers[3].capacity = Some(1000)));
     c.pass(8, &live);
     assert_eq!(c.moving(), [0], "a command has read the broker since");
+}
+
+#[test]
+fn healing_goes_by_counts_only_without_a_client_file_and_without_any_reading() {
+    for (has_file, was_readable, moves) in [(true, false, 0), (false, true, 0), (false, false, 4)] {
+        let (mut c, hosts) = cluster_with(&[10], |controller| {
+            if has_file {
+                controller.expect_disks();
+            }
+        });
+        if was_readable {
+            c.pass(5, &ALL);
+        }
+        ALL.iter().for_each(|id| hosts.get(*id).is_silent = true);
+        c.failover();
+        c.pass(40, &ALL);
+        let status = c.status();
+        assert_eq!(status.problem.contains("quorate.broker.client.config"), moves == 0);
+        assert_eq!(status.notes.concat().contains("healing plans by counts"), moves > 0);
+        c.pass(150, &[1, 2, 4]);
+        assert_eq!(c.moving().len(), moves, "{has_file} {was_readable}");
+    }
+}
+
+#[test]
+fn a_stored_healing_gives_nothing_more_to_a_broker_that_its_next_leader_cannot_read() {
+    let (mut c, hosts) = cluster(&[200]);
+    let live = [1, 2, 4];
+    c.pass(12, &live);
+    let mut layout = Layout { repair_only: true, ..layout(c.latest(), &[3]) };
+    layout.brokers[3].capacity = Some(200_000);
+    let (plan, _) = Sizes::default().plan(&layout).unwrap();
+    let mut stored = StoredPlan::new(c.latest(), &layout, &plan, Kind::Heal, 1);
+    hosts.get(4).is_silent = true;
+    c.failover();
+    c.set(&request(&stored.store(c.latest(), 4096, 0)));
+    c.pass(20, &live);
+    assert!(c.moving().is_empty());
+}
+
+#[test]
+fn an_unreadable_broker_is_reported_within_about_a_minute_but_a_short_failure_is_not() {
+    let (mut c, hosts) = cluster(&[200]);
+    hosts.get(4).is_silent = true;
+    for second in 0..70 {
+        hosts.get(4).is_silent = second < 12;
+        c.pass(1, &ALL);
+        assert_eq!(c.status().problem, "");
+    }
+    hosts.get(4).is_silent = true;
+    c.pass(75, &ALL);
+    assert!(c.status().problem.starts_with("healing gives no replicas to broker 4,"));
+    hosts.get(4).is_silent = false;
+    c.pass(50, &ALL);
+    assert_eq!((&*c.status().problem, c.status().notes), ("", vec![]));
+}
+
+#[test]
+fn healing_does_not_take_a_partition_without_a_readable_in_sync_copy_for_an_empty_one() {
+    let (mut c, hosts) = cluster(&[200]);
+    c.alter(0, &[1, 3]);
+    hosts.get(1).is_silent = true;
+    c.pass(90, &[1, 2, 4]);
+    assert_eq!(c.moving(), [1, 2, 3]);
 }

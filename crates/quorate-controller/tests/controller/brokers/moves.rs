@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use quorate_controller::balance::planner::{Layout, Move, Plan};
-use quorate_controller::balance::{RATE, State, StoredPlan, THROTTLED, config_record, layout};
+use quorate_controller::balance::{
+    Kind, RATE, State, StoredPlan, THROTTLED, config_record, layout,
+};
 use quorate_metadata::{Metadata, PartitionSet};
 use quorate_wire::message::*;
 use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
@@ -22,7 +24,10 @@ pub(crate) fn plan(
     adjust(&mut layout);
     let moves = targets.iter().enumerate().map(|(index, it)| Move { index, replicas: it.to_vec() });
     let plan = Plan { moves: moves.collect(), unavailable: Vec::new() };
-    request(&StoredPlan::new(metadata, &layout, &plan, "test", 1).store(metadata, 4096, 0))
+    request(
+        &StoredPlan::new(metadata, &layout, &plan, Kind::from_name("test"), 1)
+            .store(metadata, 4096, 0),
+    )
 }
 
 pub(crate) fn request(records: &[ConfigRecord]) -> IncrementalAlterConfigsRequest {
@@ -372,7 +377,7 @@ fn store_drain(c: &mut Cluster, id: i32) {
     c.set(&edits(4, &id.to_string(), &["quorate.draining=true"]));
     let layout = Layout { repair_only: true, ..layout(c.latest(), &[]) };
     let plan = quorate_controller::balance::planner::plan(&layout).unwrap();
-    c.set(&request(&StoredPlan::new(c.latest(), &layout, &plan, "drain", 1).store(
+    c.set(&request(&StoredPlan::new(c.latest(), &layout, &plan, Kind::Drain, 1).store(
         c.latest(),
         7777,
         0,

@@ -48,6 +48,9 @@ impl Cluster {
         self.timeline.push(offset, &record).map_err(|error| format!("{error}: {record:?}"))?;
         let after = &Rc::clone(self.timeline.latest());
         self.on_record(&record, before, after);
+        if let Some(receivers) = &mut self.receivers {
+            receivers.on_commit(self.now);
+        }
         self.check_failover(offset, &record, [before, after])?;
         self.evicted.retain(|id| after.is_active(*id));
         let (brokers, admin, history) = (&self.brokers, &self.admin, &self.history);
@@ -60,6 +63,8 @@ impl Cluster {
                     moves::NAME,
                     self.check_writes((it.topic_id, it.partition_id), before, after),
                 );
+                let result = self.check_receivers((it.topic_id, it.partition_id), before, after);
+                self.verify(moves::NAME, result);
                 self.check_messages((it.topic_id, it.partition_id))
             }
             MetadataRecord::RegisterBroker(_) => {

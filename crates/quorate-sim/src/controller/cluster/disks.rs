@@ -39,6 +39,8 @@ struct Data {
     created: Micros,
     initial: u64,
     writes: u64,
+    /// Whether the controller can have read the writes from its leader.
+    is_measurable: bool,
 }
 
 struct Volume {
@@ -52,6 +54,8 @@ struct NewReplica {
     volume: Uuid,
     bytes: u64,
     is_complete: bool,
+    /// Its broker was unreadable meanwhile, so that the controller could not watch it.
+    is_unwatched: bool,
 }
 
 pub(super) struct Disks {
@@ -154,7 +158,9 @@ impl Disks {
         let is_hopeless = plan.moves.iter().filter(|it| it.age_ms > 25_000).any(|it| {
             let mut topics = model.topics.iter().filter(|(_, topic)| *topic.name == *it.topic);
             topics.any(|(id, _)| {
-                self.data.get(&(*id, it.partition)).is_some_and(|it| it.writes > RATE)
+                self.data
+                    .get(&(*id, it.partition))
+                    .is_some_and(|data| data.is_measurable && data.writes > RATE)
             })
         });
         let ended = plan.done + plan.skipped;
@@ -179,6 +185,7 @@ impl Cluster {
         for key in model.partitions.keys() {
             disks.data.entry(*key).or_insert_with(|| Data {
                 created,
+                is_measurable: true,
                 initial: self.random.pick(&[100, 1000, 1000, 5000, 20_000, 60_000]),
                 writes: self.random.pick(if disks.is_busy {
                     &[1900, 1900, 1900, 5000]
@@ -187,6 +194,10 @@ impl Cluster {
                 }),
             });
         }
+        for (key, state) in &model.partitions {
+            let is_unread = state.leader != NO_LEADER && self.may_be_unread(state.leader);
+            disks.data.entry(*key).and_modify(|data| data.is_measurable = !is_unread);
+        }
         for index in 0..self.brokers.len() {
             self.update_volumes(&mut disks, index, elapsed);
             let result = self.copy(&mut disks, index, &model, elapsed);
@@ -194,8 +205,11 @@ impl Cluster {
         }
         while let Ok(event) = disks.events.1.try_recv() {
             match event {
+                Event::Inquiry(inquiry) if self.is_unreadable(inquiry.broker_id) => {
+                    inquiry.finish(Err("authentication failed".to_owned()))
+                }
                 Event::Inquiry(it) => {
-                    disks.respond(&mut self.brokers[broker_index(it.broker.broker_id)], &model, *it)
+                    disks.respond(&mut self.brokers[broker_index(it.broker_id)], &model, *it)
                 }
                 Event::Health(it) => {
                     if it.moves.iter().flat_map(|it| &it.waits).any(|it| it.reason == "disk") {
@@ -207,6 +221,14 @@ impl Cluster {
             }
         }
         self.disks = Some(disks);
+    }
+
+    fn is_unreadable(&self, broker: i32) -> bool {
+        self.receivers.as_ref().is_some_and(|receivers| receivers.is_unreadable(broker, self.now))
+    }
+
+    fn may_be_unread(&self, broker: i32) -> bool {
+        self.receivers.as_ref().is_some_and(|receivers| receivers.may_be_unread(broker, self.now))
     }
 
     fn update_volumes(&mut self, disks: &mut Disks, index: usize, elapsed: Micros) {
@@ -269,8 +291,9 @@ impl Cluster {
             let volume = disks.volume(replica.directory);
             let copy = disks.copies.entry((id, *key)).or_insert_with(|| {
                 has_started = true;
-                NewReplica { volume, bytes: 0, is_complete: false }
+                NewReplica { volume, bytes: 0, is_complete: false, is_unwatched: false }
             });
+            copy.is_unwatched |= self.may_be_unread(id);
             if !copy.is_complete
                 && !replica.is_offline
                 && state.leader != NO_LEADER
@@ -288,7 +311,8 @@ impl Cluster {
             let copy = disks.copies.get_mut(&(id, *key)).expect("it was just visited");
             let bytes = (RATE * elapsed / SECOND / keys.len() as u64).min(size - copy.bytes);
             let free = &mut disks.volumes.get_mut(&(id, copy.volume)).expect("volumes stay").free;
-            ensure(bytes <= *free || disks.alarms.iter().any(|it| it.contains(&name)), || {
+            let has_alarm = disks.alarms.iter().any(|alarm| alarm.contains(&name));
+            ensure(bytes <= *free || has_alarm || copy.is_unwatched, || {
                 format!("the move of{name}fills a directory of broker {id}")
             })?;
             copy.bytes += bytes.min(*free);
@@ -322,7 +346,7 @@ impl Cluster {
             disks
                 .data
                 .get(key)
-                .filter(|it| it.created + 4 * SECOND < self.now)
+                .filter(|data| data.is_measurable && data.created + 4 * SECOND < self.now)
                 .map_or(0, |it| it.writes)
         };
         to.iter().filter(starts).try_for_each(|id| {

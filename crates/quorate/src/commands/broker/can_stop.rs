@@ -279,8 +279,11 @@ impl Examiner<'_> {
             return;
         }
         let warnings = self.min_isr_warnings.insert(Vec::new());
-        let found = self.brokers.find(metadata, Failure::from).and_then(|(connector, brokers)| {
-            Ok(block_on(async { Ok(log_dirs::static_min_isrs(&connector, &brokers).await) })?)
+        let failed = |reason: &str| Failure::new(reason);
+        let found = self.brokers.find(metadata, failed).and_then(|client| {
+            // The request names its broker, so that no other one responds at a shared address.
+            let results = log_dirs::static_min_isrs(&client.connector, &client.listed);
+            Ok(block_on(async { Ok(results.await) })?)
         });
         let results = match found {
             Ok(results) => results,

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorate_admin::log_ends::Name;
-use quorate_admin::{Admin, ErrorKind, block_on};
+use quorate_admin::{Admin, ErrorKind, block_on, log_dirs};
 use quorate_core::message::ErrorCode;
 use quorate_metadata::Metadata;
 use quorate_offline::electing::name;
@@ -16,6 +16,8 @@ use quorate_wire::message::{
 };
 use quorate_wire::metadata::ConfigRecord;
 
+use super::brokers::{BrokerClient, other_cluster};
+use super::sizes::{Survey, unreadable};
 use super::status::Outcome;
 use crate::client::{Brokers, Controllers, Prefer};
 use crate::commands::broker::conditions::{Unfit, awaited_heartbeats};
@@ -25,10 +27,13 @@ use crate::terminal::note;
 
 /// The entries of one request, well below Kafka's limit of 10,000 records.
 pub(super) const MAX_ENTRIES: usize = 200;
+/// The wait for a broker that only confirms the controllers on the command line.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct Cluster {
     admin: Admin,
     pub(super) brokers: Brokers,
+    are_defaults: bool,
     mirror: Mirror,
     timeout: Duration,
 }
@@ -39,6 +44,7 @@ impl Cluster {
         Ok(Cluster {
             admin: target.admin(timeout_s.into()),
             brokers: target.brokers,
+            are_defaults: target.are_defaults,
             mirror: Mirror::default(),
             timeout: Duration::from_secs(timeout_s.into()),
         })
@@ -46,6 +52,71 @@ impl Cluster {
 
     pub(super) fn metadata(&mut self) -> Result<Metadata, Failure> {
         Ok(self.mirror.read(&self.admin, self.timeout, &printer())?)
+    }
+
+    /// Fails if `--bootstrap-server` names another cluster than the controllers, or might.
+    pub(super) fn check_same_cluster(&self) -> Result<(), Failure> {
+        let bootstrap = self.brokers.endpoints()?;
+        if bootstrap.is_empty() {
+            return Ok(());
+        }
+        if self.are_defaults {
+            let connector = self.brokers.connector()?;
+            let (cluster_id, _) =
+                block_on(log_dirs::brokers(&connector, &bootstrap)).map_err(|error| {
+                    Failure::new(format!(
+                        "no broker confirms that these controllers are the cluster of \
+                         --bootstrap-server: {}",
+                        error.message()
+                    ))
+                    .next("check --bootstrap-server, and the settings in --broker-config")
+                    .next("to stop a plan while the brokers are down, omit --bootstrap-server")
+                })?;
+            return self.check_cluster_id(&cluster_id);
+        }
+        // The command line names the controllers, and a plan must stop while the brokers are down.
+        let ask = || {
+            let connector = self.brokers.connector().ok()?;
+            let brokers = log_dirs::brokers(&connector, &bootstrap);
+            block_on(async { Ok(tokio::time::timeout(CHECK_TIMEOUT, brokers).await) })
+                .ok()?
+                .ok()?
+                .ok()
+        };
+        let Some((cluster_id, _)) = ask() else {
+            note(
+                "warning: no broker responds, so it is not known whether they belong to these \
+                 controllers",
+            );
+            return Ok(());
+        };
+        self.check_cluster_id(&cluster_id)
+    }
+
+    fn check_cluster_id(&self, of_brokers: &str) -> Result<(), Failure> {
+        if block_on(self.admin.has_cluster_id(of_brokers))? {
+            return Ok(());
+        }
+        Err(other_cluster(format!(
+            "the brokers belong to cluster {}, and these controllers do not",
+            of_brokers.escape_debug()
+        )))
+    }
+
+    /// Finds the running brokers of this cluster. `failed` explains a reason why none responds.
+    pub(super) fn find_brokers(
+        &self,
+        metadata: &Metadata,
+        failed: fn(&str) -> Failure,
+    ) -> Result<BrokerClient, Failure> {
+        let client = self.brokers.find(metadata, failed)?;
+        self.check_cluster_id(&client.cluster_id)?;
+        Ok(client)
+    }
+
+    /// Prepares to read the brokers' disks.
+    pub(super) fn survey(&self, metadata: &Metadata) -> Result<Survey, Failure> {
+        Ok(Survey::new(self.find_brokers(metadata, unreadable)?, metadata))
     }
 
     /// Returns the running brokers that may receive no replicas. After a failover, that takes until

@@ -6,16 +6,17 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use quorate_metadata::{BROKER_RESOURCE, Metadata};
+use quorate_offline::planning::copying::{Obstacle, Progress, Step};
 use quorate_offline::planning::directories::{Shift, Shifts};
 use quorate_offline::planning::risks::too_busy;
-use quorate_server::balance::{Fill, StoredPlan, config_record};
+use quorate_server::balance::{Disks, Name, StoredPlan, config_record};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
 use super::planning::Options;
 use super::preview::fill;
 use super::scope::Scope;
-use super::sizes::Survey;
+use super::sizes::{Findings, Survey};
 use crate::client::Controllers;
 use crate::commands::broker::warn;
 use crate::failure::Failure;
@@ -26,25 +27,36 @@ const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 /// `OWN:PREVIOUS` values of [`RATE`]. It is written with them, so that any later run can clean up.
 const MARK: &str = "quorate.disks.throttle";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The longest wait for space or for progress. Brokers delete an old copy after a minute.
-const STALL: Duration = Duration::from_secs(120);
 /// The longest wait for a broker that restarts.
 const ABSENCE: Duration = Duration::from_secs(600);
+/// The blocked replicas of one broker that get a warning of their own.
+const MAX_NAMED: usize = 3;
+
+/// The plan for one broker.
+struct BrokerPlan {
+    broker: i32,
+    shifts: Shifts,
+    /// The replicas that should move, but cannot at this rate.
+    blocked: Vec<(Name, Obstacle)>,
+}
 
 /// The remaining moves of one broker.
 struct Queue {
     broker: i32,
     moves: VecDeque<Shift>,
-    /// The fewest bytes that the first move has lacked, and since when.
-    gap: (u64, Instant),
+    /// Of the first move.
+    progress: Progress,
     absent_since: Option<Instant>,
     shown: String,
 }
 
-enum Step {
-    Wait(String),
+/// The result of carrying out a [`Step`].
+enum Outcome {
+    /// The move goes on, as these words describe.
+    Pending(String),
     Done,
-    Skip(String),
+    /// The replica stays where it is, for this reason.
+    Skipped(String),
 }
 
 impl Options {
@@ -61,17 +73,18 @@ impl Options {
                 .next("wait for it with `quorate moves --wait`, or run `quorate moves cancel`"));
         }
         let topics = scope.select(metadata.topics(None).map(|it| it.name()))?;
-        let mut survey = cluster.brokers.measure(&metadata, Some(self.rate / 1000))?;
-        let plans = Vec::from_iter(
-            survey
-                .sizes
-                .0
-                .iter()
-                .map(|(id, it)| (*id, Shifts::plan(it, |name| topics.contains(name)))),
-        );
-        let moves = || plans.iter().flat_map(|(_, it)| &it.moves);
-        let busy = too_busy(moves().map(|it| (&*it.name.0, it.name.1, it.writes)), self.rate);
-        let mut report = self.show(&metadata, &survey, &plans, busy.clone(), out)?;
+        let mut survey = cluster.survey(&metadata)?;
+        survey.measure(&metadata, Some(self.rate / 1000))?;
+        let findings = survey.findings(&metadata);
+        let mut plans = Vec::new();
+        for (&broker, disks) in &findings.sizes.0 {
+            let (shifts, blocked) = Shifts::plan_at(disks, self.rate, |name| topics.contains(name));
+            plans.push(BrokerPlan { broker, shifts, blocked });
+        }
+        let moves = || plans.iter().flat_map(|plan| &plan.shifts.moves);
+        let writes = moves().map(|shift| (&*shift.name.0, shift.name.1, shift.writes));
+        let busy = too_busy(writes, self.rate);
+        let mut report = self.show(&metadata, &findings, &plans, busy.clone(), out)?;
         if self.dry_run {
             return self.finish(&report, out);
         } else if let Some(reason) = busy {
@@ -81,7 +94,8 @@ impl Options {
         }
         let done = self.execute(&mut cluster, &mut survey, &plans)?;
         throttle(&mut cluster, None)?;
-        let total = moves().count() + plans.iter().map(|(_, it)| it.stranded).sum::<usize>();
+        let left_out = plans.iter().map(|plan| plan.shifts.stranded + plan.blocked.len());
+        let total = moves().count() + left_out.sum::<usize>();
         report["ended"] = json!({ "total": total, "done": done });
         self.finish(&report, out)?;
         if done < total {
@@ -98,18 +112,27 @@ impl Options {
     fn show(
         &self,
         metadata: &Metadata,
-        survey: &Survey,
-        plans: &[(i32, Shifts)],
+        findings: &Findings,
+        plans: &[BrokerPlan],
         busy: Option<String>,
         out: &mut dyn Write,
     ) -> Result<Value, Failure> {
-        let fenced = metadata.brokers().filter(|it| !survey.sizes.0.contains_key(&it.id()));
-        let mut warnings = Vec::from_iter(
-            fenced.map(|it| format!("broker {} is fenced, and left out", it.id())).chain(busy),
-        );
-        let (mut rows, mut directories) =
-            (vec![["Broker", "Directory", "Size", "Full"].map(str::to_owned)], Vec::new());
-        for (id, Shifts { after, stranded, .. }) in plans {
+        let mut warnings = findings.warnings("is left out");
+        for broker in metadata.brokers().filter(|broker| broker.is_fenced()) {
+            warnings.push(format!("broker {} is fenced, and left out", broker.id()));
+        }
+        warnings.extend(busy);
+        let mut rows = vec![["Broker", "Directory", "Size", "Full"].map(str::to_owned)];
+        let mut directories = Vec::new();
+        for BrokerPlan { broker: id, shifts: Shifts { after, stranded, .. }, blocked } in plans {
+            for ((topic, index), obstacle) in blocked.iter().take(MAX_NAMED) {
+                warnings
+                    .push(format!("broker {id}: {topic}-{index} stays where it is: {obstacle}"));
+            }
+            if blocked.len() > MAX_NAMED {
+                let more = blocked.len() - MAX_NAMED;
+                warnings.push(format!("broker {id}: {more} more stay for the same reason"));
+            }
             if *stranded > 0 {
                 warnings.push(format!(
                     "broker {id} has no space for {} of its cordoned directories",
@@ -119,7 +142,7 @@ impl Options {
             if metadata.config(BROKER_RESOURCE, &id.to_string(), RATE).is_some() {
                 warnings.push(format!("broker {id} has its own {RATE}, and ignores --rate"));
             }
-            for (old, new) in survey.sizes.0[id].directories.iter().zip(&after.directories) {
+            for (old, new) in findings.sizes.0[id].directories.iter().zip(&after.directories) {
                 let (used, capacity) = ([old.used, new.used], old.used + old.free);
                 let name = old.path.clone() + if old.is_cordoned { " (cordoned)" } else { "" };
                 rows.push([
@@ -132,7 +155,8 @@ impl Options {
             }
         }
         warn(&warnings);
-        let sizes = Vec::from_iter(plans.iter().flat_map(|(_, it)| &it.moves).map(|it| it.size));
+        let moves = plans.iter().flat_map(|plan| &plan.shifts.moves);
+        let sizes = Vec::from_iter(moves.map(|shift| shift.size));
         let copied = sizes.iter().copied().fold(0, u64::saturating_add);
         if !self.flags.json {
             table(&rows, out)?;
@@ -142,7 +166,10 @@ impl Options {
                 bytes(copied),
                 bytes(self.rate)
             );
-            say(out, if sizes.is_empty() { "nothing to move" } else { &line })?;
+            let is_blocked = plans.iter().any(|plan| !plan.blocked.is_empty());
+            let nothing =
+                if is_blocked { "nothing can move at this rate" } else { "nothing to move" };
+            say(out, if sizes.is_empty() { nothing } else { &line })?;
         }
         Ok(
             json!({ "directories": directories, "moves": sizes.len(), "bytes": copied, "rate": self.rate, "warnings": warnings, "ended": null }),
@@ -154,40 +181,48 @@ impl Options {
         &self,
         cluster: &mut Cluster,
         survey: &mut Survey,
-        plans: &[(i32, Shifts)],
+        plans: &[BrokerPlan],
     ) -> Result<usize, Failure> {
-        let mut queues = Vec::from_iter(plans.iter().map(|(broker, it)| Queue {
-            broker: *broker,
-            moves: it.moves.clone().into(),
-            gap: (u64::MAX, Instant::now()),
+        let started = Instant::now();
+        let mut queues = Vec::from_iter(plans.iter().map(|plan| Queue {
+            broker: plan.broker,
+            moves: plan.shifts.moves.clone().into(),
+            progress: Progress::new(Duration::ZERO),
             absent_since: None,
             shown: String::new(),
         }));
-        let (total, mut done) = (queues.iter().map(|it| it.moves.len()).sum::<usize>(), 0);
-        while queues.iter().any(|it| !it.moves.is_empty()) {
+        let total: usize = queues.iter().map(|queue| queue.moves.len()).sum();
+        let mut done = 0;
+        while queues.iter().any(|queue| !queue.moves.is_empty()) {
             let has_plan = StoredPlan::read(&throttle(cluster, Some(self.rate))?).is_some();
             // This also gives the brokers time to apply the throttle.
             std::thread::sleep(POLL_INTERVAL);
             for queue in &mut queues {
-                while let Some(it) = queue.moves.front().cloned() {
-                    let subject = format!("broker {}: {}-{}", queue.broker, it.name.0, it.name.1);
-                    let step = queue
-                        .step(survey, &it, has_plan)
-                        .or_else(|error| queue.on_absence(&error))?;
-                    match step {
-                        Step::Wait(reason) => {
-                            let line = format!("[{done} of {total} done] {subject} {reason}");
-                            (std::mem::replace(&mut queue.shown, reason) != queue.shown)
-                                .then(|| note(&line));
+                while let Some(shift) = queue.moves.front().cloned() {
+                    let subject =
+                        format!("broker {}: {}-{}", queue.broker, shift.name.0, shift.name.1);
+                    let now = started.elapsed();
+                    let outcome = survey.refresh(queue.broker).and_then(|disks| {
+                        queue.absent_since = None;
+                        let step = queue.progress.step(now, &disks, &shift, self.rate, has_plan);
+                        carry_out(step, survey, queue.broker, &disks, &shift)
+                    });
+                    match outcome.or_else(|error| queue.on_absence(now, &error))? {
+                        Outcome::Pending(state) => {
+                            if state != queue.shown {
+                                note(&format!("[{done} of {total} done] {subject} {state}"));
+                                queue.shown = state;
+                            }
                             break;
                         }
-                        Step::Done => done += 1,
-                        Step::Skip(reason) => {
+                        Outcome::Done => done += 1,
+                        Outcome::Skipped(reason) => {
                             note(&format!("warning: {subject} stays where it is: {reason}"))
                         }
                     }
                     queue.moves.pop_front();
-                    (queue.gap, queue.shown) = ((u64::MAX, Instant::now()), String::new());
+                    queue.progress = Progress::new(now);
+                    queue.shown.clear();
                 }
             }
         }
@@ -195,64 +230,49 @@ impl Options {
     }
 }
 
-impl Queue {
-    /// Derives the next step from the broker's state, which a restart may have reset.
-    fn step(
-        &mut self,
-        survey: &mut Survey,
-        it: &Shift,
-        has_plan: bool,
-    ) -> quorate_admin::Result<Step> {
-        let (disks, skip) =
-            (survey.refresh(self.broker)?, |reason: &str| Step::Skip(reason.to_owned()));
-        self.absent_since = None;
-        let assign = |to: usize| {
-            survey.assign(self.broker, &[(it.name.clone(), disks.directories[to].path.clone())])
-        };
-        let to = disks.directories.iter().position(|own| own.path == it.to);
-        let Some((to, current)) = to.zip(disks.replica(&it.name.0, it.name.1)) else {
-            return Ok(skip("the replica or its new directory is gone"));
-        };
-        let gap =
-            disks.futures.get(&it.name).map(|future| current.size.saturating_sub(future.size));
-        self.gap =
-            gap.filter(|gap| *gap < self.gap.0).map_or(self.gap, |gap| (gap, Instant::now()));
-        let (is_stalled, moving) =
-            (self.gap.1.elapsed() > STALL, Step::Wait(format!("moves to {}", it.to)));
-        let fits = current.size.cast_signed() <= disks.space(to, Fill::Starting);
-        // Naming the current directory cancels a copy.
-        let cancel = |reason: &str| {
-            Ok(match assign(current.directory)? {
-                None => skip(reason),
-                Some(code) => Step::Wait(format!(
-                    "cannot be stopped ({code}), although {reason}; uncordon its directory"
-                )),
-            })
-        };
-        Ok(match gap {
-            _ if current.directory == to => Step::Done,
-            Some(_) if disks.space(to, Fill::Running) < 0 => {
-                return cancel("its copy would fill the directory");
-            }
-            Some(_) if is_stalled => return cancel("its copy does not catch up at this --rate"),
-            Some(_) => moving,
-            None if has_plan => skip("a plan of moves has started"),
-            None if is_stalled => skip(if fits {
-                "the broker does not start the copy"
-            } else {
-                "the directory has too little space"
-            }),
-            None if !fits => Step::Wait(format!("waits for free space in {}", it.to)),
-            None => {
-                assign(to)?.map_or(moving, |code| skip(&format!("the broker refuses with {code}")))
-            }
-        })
-    }
+/// Sends the request of a step, if it has one.
+fn carry_out(
+    step: Step,
+    survey: &Survey,
+    broker: i32,
+    disks: &Disks,
+    shift: &Shift,
+) -> quorate_admin::Result<Outcome> {
+    let assign = |directory: usize| {
+        survey.assign(broker, &[(shift.name.clone(), disks.directories[directory].path.clone())])
+    };
+    let moving = Outcome::Pending(format!("moves to {}", shift.to));
+    Ok(match step {
+        Step::Done => Outcome::Done,
+        Step::Continue => moving,
+        Step::Wait => Outcome::Pending("waits for free space in its directories".to_owned()),
+        Step::Skip(obstacle) => Outcome::Skipped(obstacle.to_string()),
+        Step::Start(directory) => match assign(directory)? {
+            None => moving,
+            Some(code) => Outcome::Skipped(format!("the broker refuses with {code}")),
+        },
+        Step::Cancel(directory, obstacle) => match assign(directory)? {
+            None if survey.resumes_retention(broker) => Outcome::Skipped(obstacle.to_string()),
+            None => Outcome::Skipped(format!(
+                "{obstacle}. Restart broker {broker} now: before Kafka 4.2, a cancelled copy leaves \
+                 the partition's retention off"
+            )),
+            Some(code) => Outcome::Pending(format!(
+                "cannot be stopped ({code}), although {obstacle}; uncordon its directory"
+            )),
+        },
+    })
+}
 
-    fn on_absence(&mut self, error: &quorate_admin::Error) -> Result<Step, Failure> {
-        self.gap = (u64::MAX, Instant::now());
+impl Queue {
+    fn on_absence(
+        &mut self,
+        now: Duration,
+        error: &quorate_admin::Error,
+    ) -> Result<Outcome, Failure> {
+        self.progress = Progress::new(now);
         if self.absent_since.get_or_insert_with(Instant::now).elapsed() < ABSENCE {
-            return Ok(Step::Wait(format!("waits for the broker: {}", error.message())));
+            return Ok(Outcome::Pending(format!("waits for the broker: {}", error.message())));
         }
         Err(Failure::new(format!("broker {} does not respond: {}", self.broker, error.message()))
             .next("repeat the command, which continues and then removes its throttle"))

@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 
-use quorate_admin::{ErrorKind, block_on, join_ids, log_ends};
+use quorate_admin::log_ends::{self, LogEnd, Name};
+use quorate_admin::{ErrorKind, block_on, join_ids};
 use quorate_metadata::{Metadata, NO_LEADER, PartitionSet};
-use quorate_offline::electing::{Election, name};
+use quorate_offline::electing::{Election, classify, name};
+use quorate_server::balance::Reading;
 use serde_json::json;
 
+use super::brokers::BrokerClient;
 use super::cluster::{Cluster, MAX_ENTRIES};
-use crate::client::{Brokers, Controllers};
+use crate::client::Controllers;
 use crate::failure::Failure;
 use crate::terminal::{confirm, note, say};
 use crate::units::count;
@@ -31,7 +34,7 @@ pub(super) struct Elect {
     /// The names of the topics [default: all]
     #[arg(value_name = "TOPIC", value_delimiter = ',')]
     topics: Vec<String>,
-    /// Accept the loss of these brokers' copies, where they cannot be read.
+    /// Accept the loss of these brokers' copies, where the broker is down or its directory has failed.
     #[arg(long, value_name = "ID,...", value_delimiter = ',')]
     give_up: Vec<i32>,
     /// The broker to elect where one copy has the later epoch and another the longer log.
@@ -59,7 +62,8 @@ impl Elect {
         out: &mut dyn Write,
     ) -> Result<(), Failure> {
         let mut cluster = Cluster::connect(controllers, self.timeout)?;
-        let mut all = self.survey(&cluster.metadata()?, &cluster.brokers)?;
+        let metadata = cluster.metadata()?;
+        let mut all = self.survey(&metadata, &cluster)?;
         if !self.json {
             print(&all, out)?;
         }
@@ -90,7 +94,7 @@ impl Elect {
     }
 
     /// Reads the copies of the offline partitions from their brokers.
-    fn survey(&self, metadata: &Metadata, brokers: &Brokers) -> Result<Vec<Election>, Failure> {
+    fn survey(&self, metadata: &Metadata, cluster: &Cluster) -> Result<Vec<Election>, Failure> {
         if let Some(topic) = self.topics.iter().find(|it| metadata.topic_by_name(it).is_none()) {
             return Err(Failure::new(format!("topic {topic} does not exist"))
                 .next("`quorate metadata --offline` lists the offline partitions"));
@@ -98,32 +102,62 @@ impl Elect {
         let offline = metadata.partitions_in(PartitionSet::Leaderless, None);
         let mut offline = BTreeMap::from_iter(offline.map(|it| (name(metadata, it.id()), it)));
         offline.retain(|(topic, _), _| self.topics.is_empty() || self.topics.contains(topic));
-        let failed = |error: quorate_admin::Error| {
-            Failure::new(format!("cannot read the copies: {}", error.message()))
-                .next("check --bootstrap-server and --broker-config")
-        };
-        let ((connector, brokers), mut ends) = (brokers.find(metadata, failed)?, BTreeMap::new());
-        for (id, at) in brokers {
-            let own = offline.iter().filter(|(_, it)| it.replicas().contains(&id));
+        let client = cluster.find_brokers(metadata, unreadable)?;
+        let mut copies = BTreeMap::new();
+        for broker in metadata.brokers().filter(|broker| !broker.is_fenced()) {
+            let id = broker.id();
+            let own = offline.iter().filter(|(_, partition)| partition.replicas().contains(&id));
             let names = Vec::from_iter(own.map(|(name, _)| name.clone()));
-            if names.is_empty() {
-                continue;
+            if !names.is_empty() {
+                copies.insert(id, read_copies(&client, id, &names)?);
             }
-            note(&format!("reading {} on broker {id}", count(names.len() as u64, "replica")));
-            match block_on(log_ends::read(&connector, &at, &names)) {
-                // A lack of permission is no reason to give up a copy.
-                Err(error) if error.kind() == ErrorKind::Denied => return Err(failed(error)),
-                result => ends.insert(id, result.map_err(|error| error.message().to_owned())),
-            };
         }
         let elections = offline.iter().map(|(name, partition)| {
-            let read = |id| {
-                let all = ends.get(&id).ok_or("the broker is not in service")?.as_ref()?;
-                all.get(name).ok_or("the broker has omitted it")?.map_err(|code| code.to_string())
+            let read = |id| match copies.get(&id) {
+                Some(readings) => readings[name].clone(),
+                None => Reading::Unreadable("the broker is not in service".to_owned()),
             };
             Election::new(metadata, *partition, read, (&self.give_up, self.from))
         });
         Ok(elections.collect())
+    }
+}
+
+fn unreadable(reason: &str) -> Failure {
+    Failure::new(format!("cannot read the copies: {reason}"))
+        .next("check --bootstrap-server and --broker-config")
+}
+
+/// Returns a reading for each of these replicas of a running broker. That this command cannot reach
+/// the broker says nothing about its copies.
+fn read_copies(
+    client: &BrokerClient,
+    id: i32,
+    names: &[Name],
+) -> Result<BTreeMap<Name, Reading<LogEnd>>, Failure> {
+    let unavailable = |reason: String| {
+        names.iter().map(|name| (name.clone(), Reading::Unavailable(reason.clone()))).collect()
+    };
+    if let Err(reason) = client.addresses(id) {
+        return Ok(unavailable(format!(
+            "{reason}; choose another listener with --bootstrap-server"
+        )));
+    }
+    note(&format!("reading {} on broker {id}", count(names.len() as u64, "replica")));
+    let mut is_reported = false;
+    let on_throttle = || {
+        if !std::mem::replace(&mut is_reported, true) {
+            note(&format!("waiting for a quota on broker {id}"));
+        }
+    };
+    let result = block_on(async {
+        let mut connection = client.connect(id, log_ends::TIMEOUT).await?;
+        log_ends::read(&mut connection, names, on_throttle).await
+    });
+    match result {
+        Ok(ends) => Ok(ends.into_iter().map(|(name, end)| (name, classify(end))).collect()),
+        Err(error) if error.kind() == ErrorKind::Denied => Err(unreadable(error.message())),
+        Err(error) => Ok(unavailable(error.message().to_owned())),
     }
 }
 
@@ -174,10 +208,11 @@ fn print(all: &[Election], out: &mut dyn Write) -> Result<(), Failure> {
         let choice = it.problem.clone().unwrap_or(format!("elect broker {}", join_ids(it.chosen)));
         say(out, &format!("{}-{}: {choice}", it.topic, it.partition))?;
         for copy in &it.copies {
-            let state = match copy.epoch.zip(copy.log_end) {
-                Some((-1, end)) => format!("no records, log end {end}"),
-                Some((epoch, end)) => format!("epoch {epoch}, log end {end}"),
-                None => copy.error.clone().unwrap_or_default(),
+            let state = match (copy.epoch, copy.log_end) {
+                (Some(log_ends::NO_EPOCH), Some(end)) => format!("no records, log end {end}"),
+                (Some(epoch), Some(end)) => format!("epoch {epoch}, log end {end}"),
+                (None, Some(end)) => format!("epoch not known, log end {end}"),
+                (_, None) => copy.error.clone().unwrap_or_default(),
             };
             let role = if copy.was_in_sync { " (last in sync)" } else { "" };
             say(out, &format!("  broker {}{role}: {state}", copy.broker))?;

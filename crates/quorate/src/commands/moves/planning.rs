@@ -5,7 +5,8 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, Read as _, Write};
 use std::path::{Path, PathBuf};
 
-use quorate_metadata::{BROKER_RESOURCE, Metadata};
+use quorate_metadata::{BROKER_RESOURCE, Metadata, NO_LEADER};
+use quorate_offline::electing::is_demoted;
 use quorate_offline::planning::{Task, risks};
 use quorate_server::balance::planner::{Layout, MAX_LAYOUT_BYTES, Plan};
 use quorate_server::balance::{
@@ -15,13 +16,16 @@ use serde_json::{Value, json};
 
 use super::cluster::Cluster;
 use super::scope::Scope;
-use super::sizes::Survey;
+use super::sizes::{Findings, Survey};
 use super::{Flags, now_ms, status};
 use crate::client::Controllers;
 use crate::commands::broker::warn;
 use crate::failure::Failure;
 use crate::terminal::{confirm, note, say};
 use crate::units::count;
+
+const ELECT: &str =
+    "run `kafka-leader-election.sh --election-type preferred --all-topic-partitions`";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Options {
@@ -87,30 +91,23 @@ impl Options {
         let is_old = !self.dry_run && check_idle(&cluster)?;
         let metadata = cluster.metadata()?;
 
-        let negligible = (!scope.traffic).then_some(self.rate / 1000);
-        let survey = (cluster.brokers.are_given() || scope.traffic)
-            .then(|| cluster.brokers.measure(&metadata, negligible))
-            .transpose()?;
+        let mut survey = None;
+        if cluster.brokers.are_given() || scope.traffic {
+            let negligible = (!scope.traffic).then_some(self.rate / 1000);
+            survey.insert(cluster.survey(&metadata)?).measure(&metadata, negligible)?;
+        }
         // Topics may have been created during the measurement.
         let metadata = cluster.metadata()?;
-        let mut unfit = cluster.unfit_receivers(&metadata)?;
-        unfit.ignore(task.drained());
-        let min_isr = self.min_isr.map(usize::from);
-        let (mut layout, mut warnings) = task.layout_holding(&metadata, min_isr, &unfit.ids())?;
-        warnings.extend(unfit.warnings("neither gains nor loses replicas"));
-        scope.apply(&mut layout)?;
-        let sizes = survey.as_ref().map(|it| it.sizes.clone()).unwrap_or_default();
-        sizes.apply(&mut layout);
-        if survey.is_none() {
-            warnings.push(
-                "planning by counts, without sizes or free space; --bootstrap-server reads them"
-                    .to_owned(),
-            );
-        } else if is_old {
+        let findings = survey.as_ref().map(|survey| survey.findings(&metadata));
+        let (layout, mut warnings) =
+            self.layout(&cluster, &metadata, task, scope, findings.as_ref())?;
+        if findings.is_some() && is_old {
             warnings.push(
                 "the leader has release 0.1.3, and watches neither disks nor writes".to_owned(),
             );
         }
+        warnings.extend(due_elections(&metadata));
+        let sizes = findings.map(|findings| findings.sizes).unwrap_or_default();
         let (plan, placements, mut report) = self.plan(&layout, &sizes, warnings, out)?;
         if self.dry_run {
             return self.finish(&report, out);
@@ -126,7 +123,7 @@ impl Options {
             &metadata,
             &layout,
             &plan,
-            task.name(),
+            task.kind(),
             RandomState::new().hash_one(()),
         );
         for mark in records.iter().filter(|_| !self.flags.json) {
@@ -175,6 +172,52 @@ impl Options {
         check_reached(task, &cluster.metadata()?)
     }
 
+    /// Returns the planner's input, and warnings. Without `findings`, the plan is by counts.
+    fn layout(
+        &self,
+        cluster: &Cluster,
+        metadata: &Metadata,
+        task: Task<'_>,
+        scope: &Scope,
+        findings: Option<&Findings>,
+    ) -> Result<(Layout, Vec<String>), Failure> {
+        let mut unfit = cluster.unfit_receivers(metadata)?;
+        unfit.ignore(task.drained());
+        let mut held = unfit.ids();
+        held.extend(findings.iter().flat_map(|findings| findings.sizes.unread(metadata)));
+        let min_isr = self.min_isr.map(usize::from);
+        let (mut layout, mut warnings) = task.layout_holding(metadata, min_isr, &held)?;
+        warnings.extend(unfit.warnings("neither gains nor loses replicas"));
+        scope.apply(&mut layout)?;
+        let Some(findings) = findings else {
+            warnings.push(
+                "planning by counts, without sizes or free space; --bootstrap-server reads them"
+                    .to_owned(),
+            );
+            return Ok((layout, warnings));
+        };
+        warnings.extend(findings.warnings("gains no replicas"));
+        findings.sizes.apply(&mut layout);
+        let unknown = findings.sizes.pin_unknown(metadata, &mut layout);
+        let Some(first) = unknown.first().map(|index| &layout.partitions[*index]) else {
+            return Ok((layout, warnings));
+        };
+        let subject = format!(
+            "no in-sync replica has reported the size of {}, starting with {}-{}",
+            count(unknown.len() as u64, "partition"),
+            first.topic,
+            first.partition
+        );
+        if matches!(task, Task::Rebalance | Task::Repair) {
+            warnings.push(format!("{subject}; they stay where they are"));
+            return Ok((layout, warnings));
+        }
+        warn(&warnings);
+        Err(Failure::new(subject)
+            .next("nothing was changed; repeat the command once their brokers can be read")
+            .next("with only --bootstrap-controller, it plans by counts, and can fill a disk"))
+    }
+
     pub(super) fn finish(&self, report: &Value, out: &mut dyn Write) -> Result<(), Failure> {
         let out = if self.prints_plan() { &mut io::stderr() } else { out };
         if self.flags.json { say(out, &report.to_string()) } else { Ok(()) }
@@ -205,8 +248,9 @@ impl Options {
         if layout.partitions.len() > 10_000 {
             note(&format!("planning for {} partitions", layout.partitions.len()));
         }
-        let ((plan, placements), shown) =
-            (sizes.plan(layout).map_err(Failure::new)?, warnings.len());
+        let shown = warnings.len();
+        let (plan, placements) =
+            sizes.plan(layout).map_err(|error| Failure::new(error.to_string()))?;
         warnings.extend(
             risks::warnings(layout, &plan, &placements).chain(self.too_busy(layout, &plan)),
         );
@@ -217,6 +261,13 @@ impl Options {
                 fs::write(file, plan.to_kafka_json(layout)).map_err(|error| {
                     Failure::new(format!("cannot write {}: {error}", file.display()))
                 })?;
+            }
+            if plan
+                .moves
+                .iter()
+                .any(|new| new.replicas[0] != layout.partitions[new.index].replicas[0])
+            {
+                warnings.push(format!("Kafka's tool elects no leaders; when it is done, {ELECT}"));
             }
             warnings.extend(placements.keys().map(|id| {
                 format!(
@@ -257,6 +308,22 @@ impl Options {
             None => Ok(()),
         }
     }
+}
+
+/// Explains why the preview's leaders, which are the preferred ones, differ from the current ones.
+fn due_elections(metadata: &Metadata) -> Option<String> {
+    let due = metadata.partitions(None).filter(|partition| {
+        let Some(preferred) = partition.replicas().first() else { return false };
+        ![*preferred, NO_LEADER].contains(&partition.leader())
+            && partition.isr().contains(preferred)
+            && !is_demoted(metadata, *preferred)
+    });
+    let due = u64::try_from(due.count()).ok().filter(|due| *due > 0)?;
+    Some(format!(
+        "Leaders counts the preferred leaders, and their election is due in {}; wait for \
+         auto.leader.rebalance.enable, or {ELECT}",
+        count(due, "partition")
+    ))
 }
 
 /// Tells the receivers their directories, in case the controller cannot.

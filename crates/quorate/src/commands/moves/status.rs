@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use quorate_admin::{format_age, join_ids};
 use quorate_metadata::Metadata;
-use quorate_server::balance::{Stage, StoredPlan};
+use quorate_server::balance::{Sizes, Stage, StoredPlan};
 use quorate_server::plan_as_json;
-use quorate_wire::message::DescribedPlan;
+use quorate_wire::message::{DescribedMove, DescribedPlan};
 use serde_json::json;
 
 use super::Flags;
@@ -21,6 +21,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Throttled followers fetch in bursts, and average their rate over 11 seconds.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(12);
 const BAR_WIDTH: usize = 24;
+
+/// The bytes that each running move has lacked before and after a pause, if they are known.
+type Gaps = Vec<Option<[u64; 2]>>;
 
 /// The moves of a plan, according to the metadata.
 #[derive(Clone, Copy, Default, serde::Serialize)]
@@ -65,7 +68,8 @@ fn describe(cluster: &mut Cluster) -> Result<Option<DescribedPlan>, Failure> {
     let (mut status, Outcome { total, done, deleted, running }) =
         (DescribedPlan::default(), Outcome::of(&plan, &metadata));
     (status.total, status.done, status.skipped, status.running) = (total, done, deleted, running);
-    (status.id, status.kind, status.state) = (plan.id, plan.kind, "paused".to_owned());
+    (status.id, status.kind, status.state) =
+        (plan.id, plan.kind.name().to_owned(), "paused".to_owned());
     status.rate = StoredPlan::rate(&metadata).unwrap_or(0).cast_signed();
     status.problem =
         "the leader is a Java controller or an older release, and starts no moves".to_owned();
@@ -93,8 +97,10 @@ pub(super) fn print(
     }
     if flags.json {
         let mut object = plan_as_json(&plan);
-        for (index, [before, now]) in gaps.into_iter().enumerate() {
-            object["moves"][index]["gap"] = json!({ "bytes": now, "shrinks": now < before });
+        for (index, gap) in gaps.into_iter().enumerate() {
+            if let Some([before, now]) = gap {
+                object["moves"][index]["gap"] = json!({ "bytes": now, "shrinks": now < before });
+            }
         }
         return say(
             out,
@@ -127,8 +133,9 @@ pub(super) fn print(
             format_age(it.age_ms) + if it.is_overdue { ", overdue" } else { "" },
             match gaps.get(index) {
                 None => "-".to_owned(),
-                Some([_, 0]) => "none".to_owned(),
-                Some([before, now]) => {
+                Some(None) => "not known".to_owned(),
+                Some(Some([_, 0])) => "none".to_owned(),
+                Some(Some([before, now])) => {
                     bytes(*now) + if now < before { ", shrinking" } else { ", not shrinking" }
                 }
             },
@@ -148,27 +155,35 @@ fn print_notes(notes: &[String], out: &mut dyn Write) -> Result<(), Failure> {
 
 /// Measures twice how many bytes the new replicas of each move lack. Returns the plan as it is
 /// afterwards.
-fn describe_with_gaps(
-    cluster: &mut Cluster,
-) -> Result<(Option<DescribedPlan>, Vec<[u64; 2]>), Failure> {
+fn describe_with_gaps(cluster: &mut Cluster) -> Result<(Option<DescribedPlan>, Gaps), Failure> {
     let metadata = cluster.metadata()?;
-    let mut survey = cluster.brokers.read(&metadata)?;
-    let first = survey.sizes.clone();
+    let mut survey = cluster.survey(&metadata)?;
+    survey.refresh_all(&metadata)?;
+    let first = survey.latest();
     note(&format!("measuring for {} s", SAMPLE_INTERVAL.as_secs()));
     sleep(SAMPLE_INTERVAL);
-    survey.refresh_all()?;
-    let samples = [first, survey.sizes];
+    survey.refresh_all(&metadata)?;
+    let second = survey.latest();
+    for (id, reason) in survey.findings(&metadata).unread {
+        note(&format!("warning: the disks of broker {id} cannot be read: {reason}"));
+    }
     let plan = describe(cluster)?;
-    let gaps = plan.iter().flat_map(|it| &it.moves).map(|it| {
-        samples.each_ref().map(|sizes| {
-            let size =
-                |id: &i32| sizes.largest(&[*id], &it.topic, it.partition).map_or(0, |it| it.size);
-            let new = it.to.iter().filter(|id| !it.from.contains(id)).map(size).min();
-            it.from.iter().map(size).max().unwrap_or(0).saturating_sub(new.unwrap_or(u64::MAX))
-        })
-    });
-    let gaps = gaps.collect();
+    let running = plan.iter().flat_map(|plan| &plan.moves);
+    let gaps =
+        running.map(|running| Some([gap(&first, running)?, gap(&second, running)?])).collect();
     Ok((plan, gaps))
+}
+
+/// Returns the bytes that the shortest new replica lacks, if all that this needs was read.
+fn gap(sizes: &Sizes, running: &DescribedMove) -> Option<u64> {
+    let DescribedMove { topic, partition, from, to, .. } = running;
+    let size = sizes.largest(from, topic, *partition)?.size;
+    let mut gap = 0;
+    for id in to.iter().filter(|id| !from.contains(id)) {
+        let copied = sizes.0.get(id)?.replica(topic, *partition).map_or(0, |replica| replica.size);
+        gap = gap.max(size.saturating_sub(copied));
+    }
+    Some(gap)
 }
 
 fn progress_line(plan: &DescribedPlan) -> String {

@@ -20,7 +20,10 @@ const CONTROLLERS: [&str; 2] = ["quorate", "java"];
 const KILLS: [usize; 3] = [3, 4, 5];
 
 pub(in crate::interop) fn cases() -> Vec<Case> {
-    vec![Case::with_kafka("interop::elect", BROKER_VERSIONS[0], check)]
+    vec![
+        Case::with_kafka("interop::elect", BROKER_VERSIONS[0], check),
+        Case::with_kafka("interop::elect::quota", BROKER_VERSIONS[0], super::elect_quota::check),
+    ]
 }
 
 fn check(stage: &Stage, release: &Release) -> Result<String> {

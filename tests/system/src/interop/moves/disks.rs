@@ -19,16 +19,25 @@ use crate::brokers::{KafkaCluster, kcat};
 use crate::case::Stage;
 
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
-const SECRET: &str = "not-for-logs";
+pub(super) const SECRET: &str = "not-for-logs";
+pub(super) const LOGIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 /// Old copies go at once, and the throttle is exact also for small partitions.
 const BROKER: &str = "log.segment.delete.delay.ms=1000\nlog.initial.task.delay.ms=1000\nreplica.fetch.max.bytes=262144";
 
-/// Starts a broker with four directories, on volumes of these MiB. A single size is a shared volume.
+/// Starts a broker with a directory on each volume of these MiB. A single size is a volume for four.
 /// The volumes are in the mount namespace of the returned process.
-fn launch(cluster: &mut KafkaCluster, id: i32, sizes: &[u32], base: NodeSpec) -> Result<Process> {
+pub(super) fn launch(
+    cluster: &mut KafkaCluster,
+    id: i32,
+    sizes: &[u32],
+    base: NodeSpec,
+) -> Result<Process> {
     let root = cluster.disk(id, "disks");
+    let count = if sizes.len() == 1 { NAMES.len() } else { sizes.len() };
     let names = NAMES.map(|it| format!("disks/{it}"));
-    let spec = cluster.on_disks(id, base, &names.each_ref().map(String::as_str)).properties(BROKER);
+    let spec = cluster
+        .on_disks(id, base, &names.each_ref().map(String::as_str)[..count])
+        .properties(BROKER);
     let spec =
         spec.properties(&format!("metadata.log.dir={}", cluster.disk(id, "metadata").display()));
     cluster.add_broker(id, spec.clone())?;
@@ -63,12 +72,12 @@ fn launch(cluster: &mut KafkaCluster, id: i32, sizes: &[u32], base: NodeSpec) ->
 }
 
 impl Site {
-    fn json(&self, line: &str) -> Result<Value> {
+    pub(super) fn json(&self, line: &str) -> Result<Value> {
         Ok(serde_json::from_str(&self.plan(&format!("{line} --json"))?)?)
     }
 
     /// Returns how full each working directory of a broker is, in percent.
-    fn fills(&self, id: i32) -> Result<Vec<u64>> {
+    pub(super) fn fills(&self, id: i32) -> Result<Vec<u64>> {
         let report = self.json("rebalance --disks --dry-run --rate 1GiB")?;
         let own =
             report["directories"].as_array().into_iter().flatten().filter(|it| it["broker"] == id);
@@ -87,7 +96,7 @@ impl Site {
     }
 
     /// Creates partitions of this many MB on brokers 11 and 12.
-    fn load(&self, partitions: usize, megabytes: usize) -> Result<()> {
+    pub(super) fn load(&self, partitions: usize, megabytes: usize) -> Result<()> {
         create_assigned(&self.cluster, "orders", std::iter::repeat_n(vec![11, 12], partitions))?;
         let messages = vec!["x".repeat(10_000); megabytes * 100];
         (0..partitions).try_for_each(|it| {
@@ -101,7 +110,7 @@ impl Site {
     }
 
     /// Runs `work` while `orders` gets this many messages of 1 KiB per second. Returns their number.
-    fn under_writes(
+    pub(super) fn under_writes(
         &mut self,
         rate: u128,
         work: impl FnOnce(&mut Site) -> Result<()>,
@@ -142,7 +151,7 @@ impl Site {
         Ok(sent)
     }
 
-    fn expect_messages(&self, count: usize) -> Result<String> {
+    pub(super) fn expect_messages(&self, count: usize) -> Result<String> {
         let stored = stdout_of(kcat::consumer(&self.cluster, "orders").args(["-f", "."]))?.len();
         ensure!(stored == count, "{stored} of {count} messages are stored");
         Ok(format!("all {count} messages kept"))
@@ -156,7 +165,7 @@ impl Site {
 }
 
 /// Starts three controllers, two ordinary brokers, and broker 13 on small volumes.
-fn start(
+pub(super) fn start(
     stage: &Stage,
     release: &Release,
     sizes: &[u32],
@@ -272,11 +281,10 @@ pub(super) fn heal(stage: &Stage, release: &Release, is_secure: bool) -> Result<
             .iter()
             .map(|(key, value)| format!("{key}={value}\n")),
     );
-    let login = "org.apache.kafka.common.security.plain.PlainLoginModule required";
     fs::write(
         &client,
         format!(
-            "{tls}security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\nsasl.jaas.config={login} username=\"quorate\" password=\"{SECRET}\";\n"
+            "{tls}security.protocol=SASL_SSL\nsasl.mechanism=PLAIN\nsasl.jaas.config={LOGIN} username=\"quorate\" password=\"{SECRET}\";\n"
         ),
     )?;
     controller
@@ -286,7 +294,7 @@ pub(super) fn heal(stage: &Stage, release: &Release, is_secure: bool) -> Result<
         Ok(NodeSpec::broker(release, 2).port(plain).properties(&format!(
             "{tls}listeners=PLAINTEXT://127.0.0.1:{plain},SASL_SSL://127.0.0.1:{secure}\nsasl.enabled.mechanisms=PLAIN\n\
              listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SASL_SSL:SASL_SSL\n\
-             listener.name.sasl_ssl.plain.sasl.jaas.config={login} user_quorate=\"{SECRET}\";"
+             listener.name.sasl_ssl.plain.sasl.jaas.config={LOGIN} user_quorate=\"{SECRET}\";"
         )))
     })?;
     let sent = site.under_writes(20, |site| {
