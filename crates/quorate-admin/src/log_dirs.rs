@@ -22,18 +22,31 @@ const ALTER: (i16, &str) = (34, "AlterReplicaLogDirs");
 /// A broker blocks its changes of leadership during such a request, and logs each replica.
 const MAX_CHOICES: usize = 200;
 
-/// Returns the cluster id, and the unfenced brokers at their addresses for the listener of `bootstrap`.
+/// Returns the cluster id, and the unfenced brokers at their addresses for the listener of
+/// `bootstrap`. It asks all at once, so that a broker that hangs delays nothing.
 pub async fn brokers(
     connector: &Connector,
     bootstrap: &[Endpoint],
 ) -> Result<(String, Vec<(i32, Endpoint)>)> {
+    let mut requests = JoinSet::new();
+    for endpoint in bootstrap.iter().take(crate::survey::MAX_NODES) {
+        let endpoint = endpoint.clone();
+        let connector = connector.clone();
+        requests.spawn(async move {
+            let request = DescribeClusterRequest::default();
+            let response = send_with(&connector, &endpoint, &request, TIMEOUT).await?;
+            check(&endpoint, response.error_code).map(|()| response)
+        });
+    }
     let mut failure = ErrorKind::Unreachable.error("no broker was given");
-    for endpoint in bootstrap {
-        match send_with(connector, endpoint, &DescribeClusterRequest::default(), TIMEOUT).await {
+    while let Some(Ok(result)) = requests.join_next().await {
+        match result {
             Ok(response) => {
-                check(endpoint, response.error_code)?;
-                let brokers = response.brokers.iter().filter_map(|it| {
-                    Some((it.broker_id, Endpoint::new(&it.host, it.port.try_into().ok()?)))
+                let brokers = response.brokers.iter().filter_map(|broker| {
+                    Some((
+                        broker.broker_id,
+                        Endpoint::new(&broker.host, broker.port.try_into().ok()?),
+                    ))
                 });
                 let brokers = brokers.collect();
                 return Ok((response.cluster_id, brokers));

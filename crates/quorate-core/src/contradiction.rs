@@ -184,7 +184,10 @@ impl Replica {
             Role::Prospective(role) if !role.endpoints.is_empty() => &role.endpoints,
             _ => return false,
         };
-        self.may(Permission::Learn)
+        // No Fetch could tell the records of one such leader from those of the other.
+        let has_taken_records = self.log.end_and_epoch().epoch == self.epoch;
+        !has_taken_records
+            && self.may(Permission::Learn)
             && self.is_recorded_address(leader, announced)
             && !self.is_recorded_address(leader, followed)
     }

@@ -338,14 +338,14 @@ impl Replica {
             self.known_endpoints(leader)
         };
         let is_addressed = self.is_addressed(recipient);
-        let is_trusted = is_addressed && self.trusts(leader);
         if epoch == self.epoch && self.follows_other_address(leader, &endpoints) {
             self.follow_recorded_address(cx, leader, endpoints, reason);
         } else {
+            let is_trusted = is_addressed && self.trusts(leader);
             self.maybe_follow(cx, epoch, Some(leader), endpoints, reason);
-        }
-        if is_trusted {
-            self.end_comparison();
+            if is_trusted {
+                self.end_comparison();
+            }
         }
         self.on_leader_announced(cx, is_addressed);
         Ok(())

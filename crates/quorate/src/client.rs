@@ -142,6 +142,8 @@ pub(crate) struct Target {
     pub(crate) brokers: Brokers,
     /// The controllers are from a variable or a file, and `--bootstrap-server` may mean others.
     pub(crate) are_defaults: bool,
+    /// The brokers in the file of `--command-config`, if the controllers are from the variable.
+    pub(crate) brokers_in_file: Vec<Endpoint>,
 }
 
 /// The source of the controllers, if a command has `--bootstrap-server` and also a default for them.
@@ -170,12 +172,20 @@ impl Bootstrap<'_> {
         let (connector, mut brokers) =
             (connector.unwrap_or_else(Connector::plaintext), self.brokers.clone());
         let from_file = || config.as_ref().map_or(Ok(Vec::new()), ClientConfig::controllers);
+        let mut brokers_in_file = Vec::new();
         let has_brokers = !brokers.bootstrap_server.is_empty();
         if !has_brokers || prefer == Prefer::Defaults {
             if controllers.is_empty() && self.security.command_config.is_some() {
                 controllers = from_file()?;
             }
             if controllers.is_empty() {
+                if let Some(config) = &config
+                    && self.security.command_config.is_some()
+                    && variable(CONTROLLERS_VARIABLE).is_some()
+                {
+                    // The file may be meant only for its credentials, so a bad address is no error.
+                    brokers_in_file = config.brokers().unwrap_or_default();
+                }
                 controllers = match variable(CONTROLLERS_VARIABLE) {
                     Some(list) => (list.to_string_lossy().split(','))
                         .map(|entry| parse_endpoint(CONTROLLERS_VARIABLE, entry))
@@ -208,7 +218,7 @@ impl Bootstrap<'_> {
                      name a broker with --bootstrap-server"
                 )));
         }
-        Ok(Target { controllers, connector, brokers, are_defaults })
+        Ok(Target { controllers, connector, brokers, are_defaults, brokers_in_file })
     }
 
     /// Returns whether no flag or variable says anything about a connection.

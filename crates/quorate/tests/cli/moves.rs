@@ -211,6 +211,9 @@ fn default_controllers_are_not_taken_for_the_cluster_of_a_silent_broker() {
         assert!(text(&output.stderr).contains("omit --bootstrap-server"), "{output:?}");
     }
     assert!(success(&run("moves")).contains("(drain) is running"));
+    wait_until("a running move", || success(&run("moves")).contains("3 running"));
+    let output = run(&format!("moves {silent} --bootstrap-controller {}", cluster.bootstrap()));
+    assert!(output.status.success() && text(&output.stderr).contains("gaps are not measured"));
     let named = format!("moves cancel {silent} --bootstrap-controller {}", cluster.bootstrap());
     let output = run(&named);
     assert!(output.status.success() && text(&output.stderr).contains("no broker responds"));
@@ -233,4 +236,22 @@ fn an_address_that_several_brokers_advertise_is_never_read() {
     }
     listener.set_nonblocking(true).unwrap();
     assert!(listener.accept().is_err());
+}
+
+#[test]
+fn a_drain_uses_a_demoted_broker_only_if_it_must() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, _brokers) = one_voter(&dir, "");
+    let run = |line: &str| {
+        success(&quorate(line.split(' ').chain(["--bootstrap-controller", &cluster.bootstrap()])))
+    };
+    let preview =
+        || -> Value { serde_json::from_str(&run("broker drain 12 --dry-run --json")).unwrap() };
+    let _demoted = FakeBroker::start(&cluster, 13).unwrap();
+    run("broker demote 13");
+    let report = preview();
+    assert_eq!(report["brokers"][2]["after"]["replicas"], 3);
+    assert!(report["warnings"].to_string().contains("demoted brokers can gain"));
+    let _other = FakeBroker::start(&cluster, 14).unwrap();
+    assert_eq!(preview()["brokers"][2]["after"]["replicas"], 0);
 }

@@ -88,7 +88,7 @@ impl Executor {
         let mut stage = Stage::Deleted;
         let mut outcome = Outcome::IDLE;
         if let Some(partition) = latest.partition(planned.id) {
-            update_size(&mut planned, readings, topic, partition);
+            update_size(&mut planned, surroundings, topic, partition);
             let planned = &planned;
             let visit = Visit { turn, brokers, judge, readings, index, planned, topic, partition };
             stage = self.stage(&visit);
@@ -255,12 +255,23 @@ impl Executor {
     }
 }
 
-/// Replaces the planned figures by the leader's. Other replicas can be empty or catching up.
-fn update_size(planned: &mut Move, readings: &Readings, topic: &str, partition: Partition<'_>) {
-    let Some(replica) = readings.sizes.largest(&[partition.leader()], topic, planned.id.index)
-    else {
-        return;
-    };
+/// Replaces the planned figures by those of an in-sync replica, because any other may be empty.
+fn update_size(
+    planned: &mut Move,
+    surroundings: Surroundings<'_, '_, '_>,
+    topic: &str,
+    partition: Partition<'_>,
+) {
+    let Surroundings { turn, readings, .. } = surroundings;
+    // The leader is best, since a follower's growth can include its catching up. But a leader that
+    // is unreadable, or is stalled and lacks the replica, does not make the partition an empty one.
+    let candidates = partition.isr().iter().filter_map(|&id| {
+        let replica = readings.sizes.0.get(&id)?.replica(topic, planned.id.index)?;
+        let is_known = matches!(readings.of(turn, id), Reading::Known(_));
+        let rank = (is_known, replica.measured_ms > 0, id == partition.leader(), replica.size);
+        Some((rank, replica))
+    });
+    let Some((_, replica)) = candidates.max_by_key(|(rank, _)| *rank) else { return };
     let least = if replica.measured_ms < MIN_MEASUREMENT_MS { planned.writes } else { 0 };
     planned.size = replica.size;
     planned.writes = replica.write_rate().max(least);

@@ -79,6 +79,7 @@ impl Job {
         Selection::new(metadata, &mut layout, Some(self.default_min_isr), |partition| {
             partition.replicas.iter().any(|id| is_gone(partition, id))
         });
+        self.restrict(&mut layout);
         Some(self.spare_demoted(layout, |layout| self.plan_what_fits(layout)))
     }
 
@@ -93,16 +94,18 @@ impl Job {
             partition.lost.retain(|id| brokers.contains(id));
         }
         Selection::for_drain(&self.metadata, &mut layout, &brokers, Some(self.default_min_isr));
+        // Nobody is there to be refused, so this moves what it can. `doctor` reports the rest.
+        self.restrict(&mut layout);
+        pin_without_receiver(&mut layout);
         self.spare_demoted(layout, |layout| self.plan(&layout, Kind::Drain))
     }
 
     /// Plans without the demoted brokers if that gives any plan, and otherwise with them.
     fn spare_demoted(
         &self,
-        mut layout: Layout,
+        layout: Layout,
         plan: impl Fn(Layout) -> Result<StoredPlan, Failure>,
     ) -> Outcome {
-        self.restrict(&mut layout);
         if !self.demoted.is_empty() {
             let mut spared = layout.clone();
             hold(&mut spared, &self.demoted);

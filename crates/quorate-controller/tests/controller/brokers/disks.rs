@@ -400,3 +400,11 @@ fn healing_does_not_take_a_partition_without_a_readable_in_sync_copy_for_an_empt
     c.pass(90, &[1, 2, 4]);
     assert_eq!(c.moving(), [1, 2, 3]);
 }
+
+#[test]
+fn a_partition_that_its_leader_does_not_report_has_the_size_of_an_in_sync_follower() {
+    let (mut c, hosts) = cluster(&[40]);
+    hosts.get(1).replicas.clear();
+    drain(&mut c);
+    assert_eq!(c.moving(), [0]);
+}

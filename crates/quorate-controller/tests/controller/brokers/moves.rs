@@ -415,6 +415,23 @@ fn healing_displaces_a_drain_which_resumes_unless_an_operator_has_stopped_someth
 }
 
 #[test]
+fn a_resumed_drain_moves_what_it_can_and_the_rest_is_reported() {
+    let mut c =
+        Cluster::with(33, true, |it| _ = it.set("quorate.broker.heal.after.ms", "60000").unwrap());
+    c.create(1, [&[1, 2][..], &[3, 4], &[1, 3, 4]].map(|ids| partition(ids, ids)).into());
+    let live = [1, 3, 4];
+    store_drain(&mut c, 4);
+    c.pass(80, &live);
+    assert_eq!((&*c.status().kind, c.moving()), ("heal", vec![0]));
+    c.alter(0, &[1, 3]);
+    c.pass(130, &live);
+    assert_eq!((&*c.status().kind, c.moving()), ("drain", vec![1]));
+    c.alter(1, &[3, 4, 1]);
+    c.pass(60, &live);
+    assert!(c.status().problem.contains("broker 4 is draining (replicas: 1)"), "{:?}", c.status());
+}
+
+#[test]
 fn healing_leaves_a_drain_of_the_dead_broker_and_a_paused_healing_alone() {
     let mut c = healing();
     store_drain(&mut c, 4);

@@ -39,8 +39,15 @@ struct Data {
     created: Micros,
     initial: u64,
     writes: u64,
-    /// Whether the controller can have read the writes from its leader.
-    is_measurable: bool,
+    /// The last time at which no in-sync broker could report it.
+    hidden_at: Micros,
+}
+
+impl Data {
+    /// The writes, if the controller has had time to measure them.
+    fn measurable_writes(&self, now: Micros) -> u64 {
+        if self.hidden_at + 4 * SECOND < now { self.writes } else { 0 }
+    }
 }
 
 struct Volume {
@@ -54,8 +61,6 @@ struct NewReplica {
     volume: Uuid,
     bytes: u64,
     is_complete: bool,
-    /// Its broker was unreadable meanwhile, so that the controller could not watch it.
-    is_unwatched: bool,
 }
 
 pub(super) struct Disks {
@@ -160,7 +165,7 @@ impl Disks {
             topics.any(|(id, _)| {
                 self.data
                     .get(&(*id, it.partition))
-                    .is_some_and(|data| data.is_measurable && data.writes > RATE)
+                    .is_some_and(|data| data.measurable_writes(self.now) > RATE)
             })
         });
         let ended = plan.done + plan.skipped;
@@ -185,7 +190,7 @@ impl Cluster {
         for key in model.partitions.keys() {
             disks.data.entry(*key).or_insert_with(|| Data {
                 created,
-                is_measurable: true,
+                hidden_at: created,
                 initial: self.random.pick(&[100, 1000, 1000, 5000, 20_000, 60_000]),
                 writes: self.random.pick(if disks.is_busy {
                     &[1900, 1900, 1900, 5000]
@@ -195,8 +200,13 @@ impl Cluster {
             });
         }
         for (key, state) in &model.partitions {
-            let is_unread = state.leader != NO_LEADER && self.may_be_unread(state.leader);
-            disks.data.entry(*key).and_modify(|data| data.is_measurable = !is_unread);
+            let is_hidden = |id: &i32| {
+                self.may_be_unread(*id)
+                    || !self.brokers[broker_index(*id)].replicas.contains_key(key)
+            };
+            if !state.isr.is_empty() && state.isr.iter().all(is_hidden) {
+                disks.data.entry(*key).and_modify(|data| data.hidden_at = self.now);
+            }
         }
         for index in 0..self.brokers.len() {
             self.update_volumes(&mut disks, index, elapsed);
@@ -291,9 +301,8 @@ impl Cluster {
             let volume = disks.volume(replica.directory);
             let copy = disks.copies.entry((id, *key)).or_insert_with(|| {
                 has_started = true;
-                NewReplica { volume, bytes: 0, is_complete: false, is_unwatched: false }
+                NewReplica { volume, bytes: 0, is_complete: false }
             });
-            copy.is_unwatched |= self.may_be_unread(id);
             if !copy.is_complete
                 && !replica.is_offline
                 && state.leader != NO_LEADER
@@ -312,7 +321,7 @@ impl Cluster {
             let bytes = (RATE * elapsed / SECOND / keys.len() as u64).min(size - copy.bytes);
             let free = &mut disks.volumes.get_mut(&(id, copy.volume)).expect("volumes stay").free;
             let has_alarm = disks.alarms.iter().any(|alarm| alarm.contains(&name));
-            ensure(bytes <= *free || has_alarm || copy.is_unwatched, || {
+            ensure(bytes <= *free || has_alarm || self.may_be_unread(id), || {
                 format!("the move of{name}fills a directory of broker {id}")
             })?;
             copy.bytes += bytes.min(*free);
@@ -341,13 +350,8 @@ impl Cluster {
                 && !before.partitions[&key].replicas.contains(id)
                 && after.partitions[&key].adding.contains(id)
         };
-        // The writes to a new partition have yet to be measured.
         let writes = |key: &PartitionKey| {
-            disks
-                .data
-                .get(key)
-                .filter(|data| data.is_measurable && data.created + 4 * SECOND < self.now)
-                .map_or(0, |it| it.writes)
+            disks.data.get(key).map_or(0, |data| data.measurable_writes(self.now))
         };
         to.iter().filter(starts).try_for_each(|id| {
             let others = before.partitions.iter().filter(|(key, it)| {

@@ -109,7 +109,7 @@ fn check_registered(metadata: &Metadata, brokers: &[(i32, Endpoint)]) -> Result<
 
 pub(super) fn other_cluster(message: String) -> Failure {
     Failure::new(message).next(
-        "check that --bootstrap-server names the same cluster as --bootstrap-controller or its \
-         default",
+        "check that --bootstrap-server or --command-config names the same cluster as \
+         --bootstrap-controller or its default",
     )
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorate_admin::log_ends::Name;
-use quorate_admin::{Admin, ErrorKind, block_on, log_dirs};
+use quorate_admin::{Admin, Connector, Endpoint, ErrorKind, block_on, log_dirs};
 use quorate_core::message::ErrorCode;
 use quorate_metadata::Metadata;
 use quorate_offline::electing::name;
@@ -41,13 +41,17 @@ pub(super) struct Cluster {
 impl Cluster {
     pub(super) fn connect(controllers: &Controllers, timeout_s: u16) -> Result<Cluster, Failure> {
         let target = controllers.bootstrap().resolve(Prefer::Defaults)?;
-        Ok(Cluster {
+        let cluster = Cluster {
             admin: target.admin(timeout_s.into()),
             brokers: target.brokers,
             are_defaults: target.are_defaults,
             mirror: Mirror::default(),
             timeout: Duration::from_secs(timeout_s.into()),
-        })
+        };
+        if !target.brokers_in_file.is_empty() && !cluster.brokers.are_given() {
+            cluster.check_if_responding(Some(&target.connector), &target.brokers_in_file)?;
+        }
+        Ok(cluster)
     }
 
     pub(super) fn metadata(&mut self) -> Result<Metadata, Failure> {
@@ -75,9 +79,17 @@ impl Cluster {
             return self.check_cluster_id(&cluster_id);
         }
         // The command line names the controllers, and a plan must stop while the brokers are down.
+        self.check_if_responding(self.brokers.connector().ok().as_ref(), &bootstrap)
+    }
+
+    /// Fails if one of these brokers responds, and belongs to another cluster.
+    fn check_if_responding(
+        &self,
+        connector: Option<&Connector>,
+        bootstrap: &[Endpoint],
+    ) -> Result<(), Failure> {
         let ask = || {
-            let connector = self.brokers.connector().ok()?;
-            let brokers = log_dirs::brokers(&connector, &bootstrap);
+            let brokers = log_dirs::brokers(connector?, bootstrap);
             block_on(async { Ok(tokio::time::timeout(CHECK_TIMEOUT, brokers).await) })
                 .ok()?
                 .ok()?

@@ -5,11 +5,12 @@ use std::collections::VecDeque;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
+use quorate_admin::join_ids;
 use quorate_metadata::{BROKER_RESOURCE, Metadata};
 use quorate_offline::planning::copying::{Obstacle, Progress, Step};
 use quorate_offline::planning::directories::{Shift, Shifts};
 use quorate_offline::planning::risks::too_busy;
-use quorate_server::balance::{Disks, Name, StoredPlan, config_record};
+use quorate_server::balance::{Disks, Name, StoredPlan, can_finish, config_record};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
@@ -78,12 +79,18 @@ impl Options {
         let findings = survey.findings(&metadata);
         let mut plans = Vec::new();
         for (&broker, disks) in &findings.sizes.0 {
-            let (shifts, blocked) = Shifts::plan_at(disks, self.rate, |name| topics.contains(name));
+            let rate = own_rate(&metadata, broker).unwrap_or(self.rate);
+            let (shifts, blocked) = Shifts::plan_at(disks, rate, |name| topics.contains(name));
             plans.push(BrokerPlan { broker, shifts, blocked });
         }
         let moves = || plans.iter().flat_map(|plan| &plan.shifts.moves);
-        let writes = moves().map(|shift| (&*shift.name.0, shift.name.1, shift.writes));
-        let busy = too_busy(writes, self.rate);
+        let mut outrun = Vec::new();
+        for plan in &plans {
+            let rate = own_rate(&metadata, plan.broker).unwrap_or(self.rate);
+            let own = plan.shifts.moves.iter().filter(|shift| !can_finish(shift.writes, rate));
+            outrun.extend(own.map(|shift| (&*shift.name.0, shift.name.1, shift.writes)));
+        }
+        let busy = too_busy(outrun.into_iter(), 0);
         let mut report = self.show(&metadata, &findings, &plans, busy.clone(), out)?;
         if self.dry_run {
             return self.finish(&report, out);
@@ -101,6 +108,13 @@ impl Options {
         if done < total {
             return Err(Failure::new(format!("only {done} of {total} moves were done"))
                 .next("remove the causes above, and repeat the command"));
+        }
+        if !findings.unread.is_empty() {
+            let ids = join_ids(findings.unread.keys().copied());
+            return Err(Failure::new(format!(
+                "these brokers were not read, and were left out: {ids}"
+            ))
+            .next("remove the causes above, and repeat the command"));
         }
         if self.flags.json || total == 0 {
             Ok(())
@@ -139,8 +153,10 @@ impl Options {
                     count(*stranded as u64, "replica")
                 ));
             }
-            if metadata.config(BROKER_RESOURCE, &id.to_string(), RATE).is_some() {
-                warnings.push(format!("broker {id} has its own {RATE}, and ignores --rate"));
+            if let Some(rate) = own_rate(metadata, *id) {
+                warnings.push(format!(
+                    "broker {id} has its own {RATE}={rate}, and ignores --rate until you delete that"
+                ));
             }
             for (old, new) in findings.sizes.0[id].directories.iter().zip(&after.directories) {
                 let (used, capacity) = ([old.used, new.used], old.used + old.free);
@@ -194,17 +210,19 @@ impl Options {
         let total: usize = queues.iter().map(|queue| queue.moves.len()).sum();
         let mut done = 0;
         while queues.iter().any(|queue| !queue.moves.is_empty()) {
-            let has_plan = StoredPlan::read(&throttle(cluster, Some(self.rate))?).is_some();
+            let metadata = throttle(cluster, Some(self.rate))?;
+            let has_plan = StoredPlan::read(&metadata).is_some();
             // This also gives the brokers time to apply the throttle.
             std::thread::sleep(POLL_INTERVAL);
             for queue in &mut queues {
+                let rate = own_rate(&metadata, queue.broker).unwrap_or(self.rate);
                 while let Some(shift) = queue.moves.front().cloned() {
                     let subject =
                         format!("broker {}: {}-{}", queue.broker, shift.name.0, shift.name.1);
                     let now = started.elapsed();
                     let outcome = survey.refresh(queue.broker).and_then(|disks| {
                         queue.absent_since = None;
-                        let step = queue.progress.step(now, &disks, &shift, self.rate, has_plan);
+                        let step = queue.progress.step(now, &disks, &shift, rate, has_plan);
                         carry_out(step, survey, queue.broker, &disks, &shift)
                     });
                     match outcome.or_else(|error| queue.on_absence(now, &error))? {
@@ -228,6 +246,11 @@ impl Options {
         }
         Ok(done)
     }
+}
+
+/// Returns a broker's own throttle, which overrides the cluster default that the command sets.
+fn own_rate(metadata: &Metadata, broker: i32) -> Option<u64> {
+    metadata.config(BROKER_RESOURCE, &broker.to_string(), RATE)?.trim().parse().ok()
 }
 
 /// Sends the request of a step, if it has one.

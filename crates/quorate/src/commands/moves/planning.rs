@@ -5,12 +5,13 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, Read as _, Write};
 use std::path::{Path, PathBuf};
 
+use quorate_admin::join_ids;
 use quorate_metadata::{BROKER_RESOURCE, Metadata, NO_LEADER};
 use quorate_offline::electing::is_demoted;
 use quorate_offline::planning::{Task, risks};
-use quorate_server::balance::planner::{Layout, MAX_LAYOUT_BYTES, Plan};
+use quorate_server::balance::planner::{BrokerState, Layout, MAX_LAYOUT_BYTES, Plan};
 use quorate_server::balance::{
-    DEFAULT_RATE, DRAINING, Placements, Sizes, StoredPlan, arrivals, config_record,
+    DEFAULT_RATE, DRAINING, Placements, Sizes, StoredPlan, arrivals, config_record, hold,
 };
 use serde_json::{Value, json};
 
@@ -99,7 +100,7 @@ impl Options {
         // Topics may have been created during the measurement.
         let metadata = cluster.metadata()?;
         let findings = survey.as_ref().map(|survey| survey.findings(&metadata));
-        let (layout, mut warnings) =
+        let (mut layout, mut warnings) =
             self.layout(&cluster, &metadata, task, scope, findings.as_ref())?;
         if findings.is_some() && is_old {
             warnings.push(
@@ -107,8 +108,17 @@ impl Options {
             );
         }
         warnings.extend(due_elections(&metadata));
+        let has_unread = findings.as_ref().is_some_and(|findings| !findings.unread.is_empty());
         let sizes = findings.map(|findings| findings.sizes).unwrap_or_default();
-        let (plan, placements, mut report) = self.plan(&layout, &sizes, warnings, out)?;
+        warnings.extend(spare_demoted(&metadata, task, &sizes, &mut layout));
+        let planned = self.plan(&layout, &sizes, warnings, out);
+        let (plan, placements, mut report) = planned.map_err(|failure| {
+            if has_unread {
+                return failure
+                    .next("the brokers whose disks cannot be read count as held; see above");
+            }
+            failure
+        })?;
         if self.dry_run {
             return self.finish(&report, out);
         }
@@ -308,6 +318,34 @@ impl Options {
             None => Ok(()),
         }
     }
+}
+
+/// Keeps a drain away from the demoted brokers, which may stop for maintenance, if the others can
+/// take all of it. Returns a warning if such a broker can still gain replicas.
+fn spare_demoted(
+    metadata: &Metadata,
+    task: Task<'_>,
+    sizes: &Sizes,
+    layout: &mut Layout,
+) -> Option<String> {
+    let active = layout.brokers.iter().filter(|broker| broker.state == BrokerState::Active);
+    let demoted =
+        Vec::from_iter(active.map(|broker| broker.id).filter(|id| is_demoted(metadata, *id)));
+    if demoted.is_empty() {
+        return None;
+    }
+    if let Task::Drain(_) = task {
+        let mut spared = layout.clone();
+        hold(&mut spared, &demoted);
+        if sizes.plan(&spared).is_ok() {
+            *layout = spared;
+            return None;
+        }
+    }
+    let ids = join_ids(demoted);
+    Some(format!(
+        "demoted brokers can gain replicas, and those moves wait while they are stopped: {ids}"
+    ))
 }
 
 /// Explains why the preview's leaders, which are the preferred ones, differ from the current ones.

@@ -13,6 +13,7 @@ use serde_json::json;
 
 use super::Flags;
 use super::cluster::Cluster;
+use super::sizes::Survey;
 use crate::failure::Failure;
 use crate::terminal::{note, say, table};
 use crate::units::bytes;
@@ -83,7 +84,15 @@ pub(super) fn print(
 ) -> Result<(), Failure> {
     let (mut plan, mut gaps) = (describe(cluster)?, Vec::new());
     if cluster.brokers.are_given() && plan.as_ref().is_some_and(|it| !it.moves.is_empty()) {
-        (plan, gaps) = describe_with_gaps(cluster)?;
+        match cluster.metadata().and_then(|metadata| Ok((cluster.survey(&metadata)?, metadata))) {
+            Ok((survey, metadata)) => {
+                (plan, gaps) = describe_with_gaps(cluster, survey, &metadata)?
+            }
+            Err(failure) => {
+                let reason = failure.message.lines().next().unwrap_or_default();
+                note(&format!("warning: the gaps are not measured: {reason}"));
+            }
+        }
     }
     let mut plan = plan.unwrap_or_default();
     if plan.state.is_empty() {
@@ -155,16 +164,18 @@ fn print_notes(notes: &[String], out: &mut dyn Write) -> Result<(), Failure> {
 
 /// Measures twice how many bytes the new replicas of each move lack. Returns the plan as it is
 /// afterwards.
-fn describe_with_gaps(cluster: &mut Cluster) -> Result<(Option<DescribedPlan>, Gaps), Failure> {
-    let metadata = cluster.metadata()?;
-    let mut survey = cluster.survey(&metadata)?;
-    survey.refresh_all(&metadata)?;
+fn describe_with_gaps(
+    cluster: &mut Cluster,
+    mut survey: Survey,
+    metadata: &Metadata,
+) -> Result<(Option<DescribedPlan>, Gaps), Failure> {
+    survey.refresh_all(metadata)?;
     let first = survey.latest();
     note(&format!("measuring for {} s", SAMPLE_INTERVAL.as_secs()));
     sleep(SAMPLE_INTERVAL);
-    survey.refresh_all(&metadata)?;
+    survey.refresh_all(metadata)?;
     let second = survey.latest();
-    for (id, reason) in survey.findings(&metadata).unread {
+    for (id, reason) in survey.findings(metadata).unread {
         note(&format!("warning: the disks of broker {id} cannot be read: {reason}"));
     }
     let plan = describe(cluster)?;

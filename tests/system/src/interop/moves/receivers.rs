@@ -5,7 +5,9 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use anyhow::{Result, ensure};
-use quorate_testkit::{End, NodeSpec, Release, TIMEOUT, free_port, run, stdout_of, wait_for};
+use quorate_testkit::{
+    End, NodeSpec, ProcessCluster, Release, TIMEOUT, free_port, run, stdout_of, wait_for,
+};
 
 use super::Site;
 use super::disks::{LOGIN, SECRET, start};
@@ -68,6 +70,7 @@ pub(super) fn stalled(stage: &Stage, release: &Release) -> Result<String> {
     })?;
     site.run("broker undrain 12")?;
     let before = site.replicas_on(14)?;
+    stage.step("the controllers of another cluster", || refuse_other_cluster(stage, &site))?;
 
     let node = site.cluster.node(14)?;
     let dirs = [node.data()];
@@ -79,6 +82,29 @@ pub(super) fn stalled(stage: &Stage, release: &Release) -> Result<String> {
     site.wait_until_empty(13)?;
     ensure!(site.replicas_on(14)? == before, "the stalled broker has received replicas");
     Ok(format!("broker 12 has received {} replicas, and broker 14 none", site.replicas_on(12)?))
+}
+
+/// The variable names other controllers than the cluster of the flags.
+fn refuse_other_cluster(stage: &Stage, site: &Site) -> Result<String> {
+    let dir = stage.dir.join("other");
+    fs::create_dir(&dir)?;
+    let builder = ProcessCluster::builder(&stage.binary, &dir);
+    let other = builder.controllers([NodeSpec::quorate()]).start()?;
+    let brokers = site.cluster.bootstrap_servers();
+    let file = dir.join("client.properties");
+    fs::write(&file, format!("bootstrap.servers={brokers}\n"))?;
+    let file = file.display().to_string();
+    for flags in [["--bootstrap-server", &brokers], ["--command-config", &file]] {
+        let mut cancel = Command::new(&stage.binary);
+        cancel.env("QUORATE_BOOTSTRAP_CONTROLLER", other.bootstrap()).args(["moves", "cancel"]);
+        let output = run(cancel.args(flags), TIMEOUT)?;
+        let printed = String::from_utf8(output.stderr)?;
+        ensure!(
+            !output.status.success() && printed.contains("these controllers do not"),
+            "{printed}"
+        );
+    }
+    Ok(String::new())
 }
 
 /// The only receiver is too small, and the controllers' password is outdated after a failover.

@@ -11,7 +11,7 @@ use quorate_testkit::{
 
 use super::Site;
 use super::disks::launch;
-use crate::brokers::requests::{configure_topic, create_topic};
+use crate::brokers::requests::{configure_broker, configure_topic, create_topic};
 use crate::brokers::{KafkaCluster, kcat};
 use crate::case::Stage;
 
@@ -19,6 +19,7 @@ const MIB: usize = 1 << 20;
 const MESSAGE_BYTES: usize = MIB / 100;
 const RETENTION: [(&str, &str); 3] =
     [("retention.bytes", "50331648"), ("segment.bytes", "1048576"), ("file.delete.delay.ms", "0")];
+const OWN_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 const RESTART: &str = "Restart broker 13";
 
 pub(super) fn check(stage: &Stage, release: &Release, is_old: bool) -> Result<String> {
@@ -48,8 +49,12 @@ pub(super) fn check(stage: &Stage, release: &Release, is_old: bool) -> Result<St
         let line = "rebalance --disks --topics orders --rate";
         let refusal = site.plan(&format!("{line} 600KiB")).err().context("the copy has run")?;
         let refusal = format!("{refusal:#}");
-        let advice = refusal.split_once("it needs --rate ").with_context(|| refusal.clone())?.1;
-        rate = advice.split_whitespace().next().context("no rate")?.to_owned();
+        rate = advised_rate(&refusal).with_context(|| refusal.clone())?;
+        configure_broker(&site.cluster, 13, OWN_RATE, Some("614400"))?;
+        let refusal =
+            site.plan(&format!("{line} {rate}")).err().context("its own rate is ignored")?;
+        ensure!(format!("{refusal:#}").contains("it needs --rate"), "{refusal:#}");
+        configure_broker(&site.cluster, 13, OWN_RATE, None)?;
         stage.step("another program takes the space", || {
             let warning = cancel(stage, site, &format!("{line} {rate} --yes"), &old)?;
             ensure!(warning.contains(RESTART) == is_old, "{warning}");
@@ -57,6 +62,11 @@ pub(super) fn check(stage: &Stage, release: &Release, is_old: bool) -> Result<St
         })?;
         if is_old {
             site.cluster.restart_broker(13, End::Terminate)?;
+            // The producer first pauses, and then sends its backlog.
+            rate = wait_for("steady writes", 2 * TIMEOUT, || {
+                let report = site.json(&format!("{line} 600KiB --dry-run"))?;
+                Ok(advised_rate(report["warnings"][0].as_str().unwrap_or_default()))
+            })?;
         }
         stage.step("the advised rate", || site.plan(&format!("{line} {rate}")))?;
         ensure!(new.join("orders-0").exists(), "the partition has not moved");
@@ -68,6 +78,11 @@ pub(super) fn check(stage: &Stage, release: &Release, is_old: bool) -> Result<St
     let last: usize = stdout_of(last.args(["-C", "-o", "-1", "-e", "-f", "%o"]))?.trim().parse()?;
     ensure!(last == 4900 + sent, "the last offset is {last}, after {sent} further messages");
     Ok(format!("refused at 600KiB, and moved at {rate}; no directory has failed"))
+}
+
+fn advised_rate(message: &str) -> Option<String> {
+    let (_, advice) = message.split_once("it needs --rate ")?;
+    advice.split_whitespace().next().map(str::to_owned)
 }
 
 /// Starts the copy, leaves its old directory 2 MiB, and returns the command's warning.
