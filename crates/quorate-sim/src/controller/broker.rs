@@ -173,6 +173,12 @@ impl Broker {
                 let min_isr = self.metadata.min_isr(*key);
                 let chosen = self.choices.remove(key);
                 let mut replica = self.replicas.remove(key).unwrap_or_else(|| {
+                    // Kafka tries no other directory than the one that a client has chosen.
+                    if let Some(directory) = chosen
+                        && chosen == self.failed_directory
+                    {
+                        return Replica { directory, is_offline: true, ..Replica::default() };
+                    }
                     let directory =
                         self.choose_directory(*key, chosen.or(state.directory(self.id)));
                     Replica { directory, ..Replica::default() }
