@@ -178,8 +178,13 @@ impl Progress {
     }
 
     /// Whether an admitted move no longer fits, because others have resumed or changed their leader.
-    pub(super) fn is_overloaded(&self, it: &Move, leader: i32) -> bool {
-        self.exceeds_limits(it, leader, 0)
+    pub(super) fn is_overloaded(&self, planned: &Move, leader: i32) -> bool {
+        // The counts include this move. A single move may have any writes.
+        let is_outrun = |id: i32| {
+            let is_shared = self.received.get(&id).is_some_and(|moves| *moves > 1);
+            is_shared && !can_finish(self.writes[&id], self.status.rate.unsigned_abs())
+        };
+        self.exceeds_limits(planned, leader, 0) || planned.receivers().any(is_outrun)
     }
 
     fn exceeds_limits(&self, it: &Move, leader: i32, added: u32) -> bool {

@@ -81,7 +81,9 @@ impl Executor {
     ) {
         let Surroundings { turn, brokers, judge, readings } = surroundings;
         let latest = turn.latest();
-        let mut planned = self.plan.moves[index].clone();
+        let stored = &self.plan.moves[index];
+        // An active move keeps its latest figures, which a new leader of its partition may lack.
+        let mut planned = self.active.get(&stored.id).map_or(stored, |(_, active)| active).clone();
         let topic = latest.topic(planned.id.topic).map_or("", |topic| topic.name());
         let is_cancelled = self.state == State::Cancelled
             || (is_orphaned(latest, &planned) && self.is_running(turn));
