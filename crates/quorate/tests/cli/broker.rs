@@ -478,9 +478,11 @@ fn guessed_verbs_work_with_the_controllers_of_a_client_file() {
     // The default must not stand in for the cluster that the command line names.
     let absent = format!("--bootstrap-server 127.0.0.1:{}", quorate_testkit::free_port().unwrap());
     assert!(refusal(&run(&format!("broker demote 11 {absent}"))).contains("through a broker"));
-    let output = run(&format!("moves cancel {absent}"));
+    assert!(refusal(&run(&format!("moves cancel {absent}"))).contains("no broker confirms"));
+    let named = format!("moves cancel {absent} --bootstrap-controller {}", cluster.bootstrap());
+    let output = run(&named);
     assert!(output.status.success() && text(&output.stderr).contains("no broker responds"));
-    success(&run(&format!("moves cancel {absent} --broker-config {file}.missing")));
+    success(&run(&format!("{named} --broker-config {file}.missing")));
     assert!(refusal(&run("broker demote 11 99")).contains("nothing was changed"));
     std::fs::write(&file, format!("bootstrap.servers={}", cluster.bootstrap())).unwrap();
     success(&run("topic list"));
