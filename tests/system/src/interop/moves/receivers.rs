@@ -6,7 +6,8 @@ use std::{fs, thread};
 
 use anyhow::{Result, ensure};
 use quorate_testkit::{
-    End, NodeSpec, ProcessCluster, Release, TIMEOUT, free_port, run, stdout_of, wait_for,
+    End, FakeBroker, NodeSpec, ProcessCluster, Release, TIMEOUT, free_port, run, stdout_of,
+    wait_for,
 };
 
 use super::Site;
@@ -72,6 +73,8 @@ pub(super) fn stalled(stage: &Stage, release: &Release) -> Result<String> {
     let before = site.replicas_on(14)?;
     stage.step("the controllers of another cluster", || refuse_other_cluster(stage, &site))?;
 
+    stage.step("a broker that does not respond", || plan_beside_silent_broker(&site))?;
+
     let node = site.cluster.node(14)?;
     let dirs = [node.data()];
     let _hung = Disk::Hung.attach(site.cluster.process(14)?.id(), &dirs)?;
@@ -82,6 +85,21 @@ pub(super) fn stalled(stage: &Stage, release: &Release) -> Result<String> {
     site.wait_until_empty(13)?;
     ensure!(site.replicas_on(14)? == before, "the stalled broker has received replicas");
     Ok(format!("broker 12 has received {} replicas, and broker 14 none", site.replicas_on(12)?))
+}
+
+/// Broker 15 sends heartbeats and has no replicas, but nothing listens at its address.
+fn plan_beside_silent_broker(site: &Site) -> Result<String> {
+    let silent = FakeBroker::start(&site.cluster, 15)?;
+    let report = site.json("broker drain 13 --dry-run")?;
+    let is_named = report["warnings"].to_string().contains("disks of broker 15 cannot be read");
+    let planned = &report["brokers"][4];
+    let gains_nothing = planned["id"] == 15 && planned["after"]["replicas"] == 0;
+    let has_sizes = report["bytes"].as_u64().is_some_and(|bytes| bytes > 0);
+    ensure!(is_named && gains_nothing && has_sizes, "{report}");
+    site.plan("broker drain 15 --dry-run")?;
+    site.plan("rebalance --repair-only --dry-run")?;
+    silent.stop()?;
+    Ok(String::new())
 }
 
 /// The variable names other controllers than the cluster of the flags.
@@ -121,7 +139,8 @@ pub(super) fn password(stage: &Stage, release: &Release) -> Result<String> {
         client.display()
     );
     let (mut site, _volume) = start(stage, release, &[60], &controller, || {
-        let (plain, sasl) = (free_port()?, free_port()?);
+        let plain = free_port()?;
+        let sasl = free_port()?;
         Ok(NodeSpec::broker(release, 2).port(plain).properties(&format!(
             "listeners=PLAINTEXT://127.0.0.1:{plain},SASL_PLAINTEXT://127.0.0.1:{sasl}\n\
              sasl.enabled.mechanisms=PLAIN\n\
