@@ -54,7 +54,7 @@ pub enum Refusal {
     Error(ErrorCode),
 }
 
-/// What a broker reports about one replica.
+/// The result for one replica in a broker's response.
 pub type Reported<T> = std::result::Result<T, Refusal>;
 
 /// Asks one broker for its replicas of some partitions. It needs READ on their topics.

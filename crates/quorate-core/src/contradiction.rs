@@ -192,8 +192,8 @@ impl Replica {
             && !self.is_recorded_address(leader, followed)
     }
 
-    /// Follows the leader at its recorded address, and compares it anew. What the node at the other
-    /// address has contradicted must not halt this replica.
+    /// Follows the leader at its recorded address, and compares their logs again. A contradiction
+    /// by the node at the other address must not halt this replica.
     #[cold]
     pub(crate) fn follow_recorded_address(
         &mut self,

@@ -1,5 +1,5 @@
-//! What is known about one broker, and the rules by which that counts. The commands and the
-//! controller share them.
+//! Decides whether a broker's reported disks are current, and which addresses identify the broker.
+//! The commands and the controller share these rules.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

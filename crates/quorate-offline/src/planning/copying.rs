@@ -70,7 +70,7 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// What the command does next about a move.
+/// The command's next action for a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Name this directory to the broker.

@@ -1,4 +1,4 @@
-//! What one pass does with one move: finds its stage, acts on it, and counts it.
+//! Processes one move during a pass: finds its stage, acts on it, and updates the counts.
 
 use std::time::Duration;
 
