@@ -9,6 +9,8 @@
 //! command. Only the code that touches files is generic, and the caller instantiates it.
 
 pub mod clock;
+#[doc(hidden)]
+pub mod conditions;
 pub mod directories;
 #[doc(hidden)]
 pub mod electing;

@@ -1,5 +1,8 @@
 //! The partitions, and the quorum, that would stop taking writes without some brokers.
 
+#[doc(hidden)]
+pub mod decision;
+
 use quorate_admin::Voters;
 use quorate_metadata::{Metadata, NO_LEADER};
 use quorate_server::is_replica_lost;

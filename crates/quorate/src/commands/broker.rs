@@ -1,13 +1,12 @@
 //! `quorate broker`: lists, demotes and promotes brokers.
 
 mod can_stop;
-pub(super) mod conditions;
 mod unregister;
 
 use std::io::Write;
 
-use quorate_admin::{Admin, BrokerList, Demotion, Promotion, block_on, format_age};
-use quorate_wire::message::{DescribedBroker, DescribedFencing};
+use quorate_admin::{Admin, BrokerList, Demotion, ErrorKind, Promotion, block_on, format_age};
+use quorate_wire::message::{DescribeBrokersResponse, DescribedBroker, DescribedFencing};
 use serde_json::{Value, json};
 
 use super::moves::tasks;
@@ -303,6 +302,14 @@ pub(super) fn as_json(broker: &DescribedBroker) -> Value {
         "earlyFencing": fencing,
         "criticalPartitions": broker.critical.as_ref().map(|it| it.count),
     })
+}
+
+/// Returns the active controller's view of the brokers. A Java controller has none.
+pub(crate) fn read_view(admin: &Admin) -> Result<Option<DescribeBrokersResponse>, Failure> {
+    match block_on(admin.brokers()) {
+        Err(error) if error.kind() == ErrorKind::Unsupported => Ok(None),
+        result => Ok(Some(result?.view)),
+    }
 }
 
 pub(super) fn warn(warnings: &[String]) {

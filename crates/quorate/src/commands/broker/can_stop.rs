@@ -1,17 +1,18 @@
 //! `quorate broker can-stop`. It reads the metadata log, so the leader can be Quorate or Java.
 
-use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
 use quorate_admin::{Admin, ErrorKind, block_on, join_ids, log_dirs};
 use quorate_metadata::Metadata;
+use quorate_offline::conditions::awaited_heartbeats;
 use quorate_offline::replay::quorum::Mirror;
+use quorate_offline::stopping::decision::{
+    Decision, Evidence, Examination, Question, Silences, examine,
+};
 use quorate_offline::stopping::{Impact, Partitions, QuorumLoss};
-use quorate_server::Permission;
 use serde_json::json;
 
-use super::conditions::{Unfit, awaited_heartbeats};
 use crate::client::{Brokers, Controllers, Prefer};
 use crate::failure::{Failure, fail_silently_if};
 use crate::progress::printer;
@@ -19,9 +20,6 @@ use crate::terminal::{note, say};
 use crate::units::count;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The time for which a broker that was silent counts as down, unless it registers again. After a
-/// crash, its next process fetches while the old one is still in the ISRs. It is over two sessions.
-const DISTRUST: Duration = Duration::from_secs(20);
 /// The most partitions of each kind in the text output.
 const MAX_LINES: usize = 20;
 
@@ -72,34 +70,13 @@ struct Examiner<'a> {
     args: &'a Args,
     admin: Admin,
     brokers: Brokers,
-    deadline: Instant,
+    started: Instant,
     mirror: Mirror,
-    /// The last time at which each incarnation was silent, by broker id and epoch.
-    silences: BTreeMap<(i32, i64), Instant>,
+    silences: Silences,
     /// The minimum ISR in the brokers' files, once it is known.
     min_isr: Option<usize>,
     /// The warnings about reading that minimum, once it has been tried.
     min_isr_warnings: Option<Vec<String>>,
-}
-
-/// The result of one examination.
-struct Examination {
-    impact: Impact,
-    quorum: Option<QuorumLoss>,
-    decision: Decision,
-    /// The brokers whose next heartbeats could improve the result.
-    undecided: Vec<i32>,
-    warnings: Vec<String>,
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum Decision {
-    CanStop,
-    /// This many partitions need another replica in sync.
-    AfterReplicas(u64),
-    AfterVoters,
-    /// No waiting helps.
-    Never,
 }
 
 pub(super) fn run(
@@ -112,16 +89,16 @@ pub(super) fn run(
         args,
         admin: target.admin(args.timeout.into()),
         brokers: target.brokers,
-        deadline: Instant::now() + Duration::from_secs(args.timeout.into()),
+        started: Instant::now(),
         mirror: Mirror::default(),
-        silences: BTreeMap::new(),
+        silences: Silences::default(),
         min_isr: args.min_isr.map(usize::from),
         min_isr_warnings: None,
     };
     let mut reported = String::new();
     let last = loop {
         let examination = examiner.examine()?;
-        let Some(awaited) = examination.awaited(args) else { break examination };
+        let Some(awaited) = awaited(&examination, args) else { break examination };
         if examiner.time_left().is_zero() {
             break examination;
         }
@@ -151,46 +128,24 @@ pub(super) fn run(
     fail_silently_if(!can_stop)
 }
 
-fn decide(args: &Args, impact: &Impact, quorum: Option<&QuorumLoss>) -> Decision {
-    let mut lagging = impact.blocking.count;
-    let mut unavoidable = impact.unavoidable.count;
-    // With a minimum ISR of 1, a rolling restart must still wait for the previous broker.
-    if args.wait {
-        lagging += impact.single_copies;
-        unavoidable += impact.lasting_single_copies;
+/// Describes what the command should wait for, if anything.
+fn awaited(examination: &Examination, args: &Args) -> Option<String> {
+    // That takes a heartbeat or two, so it needs no --wait.
+    if !examination.undecided.is_empty() {
+        return Some(awaited_heartbeats(&examination.undecided));
     }
-    let is_unavoidable = unavoidable > 0 || quorum.is_some_and(|loss| loss.unavoidable);
-    if (is_unavoidable && !args.accept_unavoidable) || quorum.is_some_and(|loss| loss.too_many) {
-        Decision::Never
-    } else if lagging > 0 {
-        Decision::AfterReplicas(lagging)
-    } else if quorum.is_some_and(|loss| !loss.unavoidable) {
-        Decision::AfterVoters
-    } else {
-        Decision::CanStop
-    }
-}
-
-impl Examination {
-    /// Describes what the command should wait for, if anything.
-    fn awaited(&self, args: &Args) -> Option<String> {
-        // That takes a heartbeat or two, so it needs no --wait.
-        if !self.undecided.is_empty() {
-            return Some(awaited_heartbeats(&self.undecided));
+    match examination.decision {
+        Decision::AfterReplicas(partitions) if args.wait => {
+            Some(format!("other replicas of {} to be in sync", count(partitions, "partition")))
         }
-        match self.decision {
-            Decision::AfterReplicas(partitions) if args.wait => {
-                Some(format!("other replicas of {} to be in sync", count(partitions, "partition")))
-            }
-            Decision::AfterVoters if args.wait => Some("the other voters".to_owned()),
-            _ => None,
-        }
+        Decision::AfterVoters if args.wait => Some("the other voters".to_owned()),
+        _ => None,
     }
 }
 
 impl Examiner<'_> {
     fn time_left(&self) -> Duration {
-        self.deadline.saturating_duration_since(Instant::now())
+        Duration::from_secs(self.args.timeout.into()).saturating_sub(self.started.elapsed())
     }
 
     fn examine(&mut self) -> Result<Examination, Failure> {
@@ -203,41 +158,20 @@ impl Examiner<'_> {
 
         // Seconds may have passed.
         let metadata = self.mirror.read(&admin, self.time_left(), &printer())?;
-        self.silences.retain(|(id, epoch), at| {
-            let is_same = metadata.broker(*id).is_some_and(|broker| broker.epoch() == *epoch);
-            is_same && at.elapsed() < DISTRUST
-        });
-        let silent = Vec::from_iter(self.silences.keys().map(|(id, _)| *id));
-        let mut unfit = Unfit::read(&admin, &metadata, Permission::Count)?;
-        unfit.ignore(&silent);
-        unfit.ignore(&args.ids);
-        let impact_beside = |stalled: &[i32]| {
-            Impact::beside_stalled(&metadata, &args.ids, &silent, stalled, self.min_isr)
+        let silent = self.silences.distrusted(self.started.elapsed(), &metadata);
+        let view = super::read_view(&admin)?;
+        let question = Question {
+            ids: &args.ids,
+            waits: args.wait,
+            accepts_unavoidable: args.accept_unavoidable,
+            min_isr: self.min_isr,
         };
-        let mut stalled = unfit.ids();
-        let impact = impact_beside(&stalled);
-        let decision = decide(args, &impact, quorum.as_ref());
-
-        let mut undecided = unfit.undecided();
-        if !undecided.is_empty() {
-            stalled.retain(|id| !undecided.contains(id));
-            let at_best = impact_beside(&stalled);
-            let is_better = at_best.blocking.count < impact.blocking.count
-                || at_best.single_copies < impact.single_copies;
-            if !is_better || decide(args, &at_best, quorum.as_ref()) != Decision::CanStop {
-                undecided.clear();
-            }
-        }
-
-        let warning =
-            |id| format!("broker {id} has stopped fetching metadata, so it counts as down");
-        let mut warnings = Vec::from_iter(silent.iter().map(warning));
-        warnings.extend(
-            unfit.warnings("does not count as a copy, and can delay a controlled shutdown"),
-        );
-        warnings.extend(self.min_isr_warnings.iter().flatten().cloned());
-        warnings.extend(assumptions(&impact));
-        Ok(Examination { impact, quorum, decision, undecided, warnings })
+        let evidence =
+            Evidence { metadata: &metadata, view: view.as_ref(), silent: &silent, quorum };
+        let mut examination = examine(&question, evidence);
+        examination.warnings.extend(self.min_isr_warnings.iter().flatten().cloned());
+        examination.warnings.extend(assumptions(&examination.impact));
+        Ok(examination)
     }
 
     /// Notes the brokers that do not fetch metadata, and returns the effect of the stop on the quorum.
@@ -263,9 +197,7 @@ impl Examiner<'_> {
                 result => break result?,
             }
         };
-        for broker in metadata.brokers().filter(|broker| silent.contains(&broker.id())) {
-            self.silences.insert((broker.id(), broker.epoch()), Instant::now());
-        }
+        self.silences.record(self.started.elapsed(), metadata, &silent);
         Ok(QuorumLoss::of(&voters, &self.args.ids, &silent))
     }
 

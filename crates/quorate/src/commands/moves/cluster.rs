@@ -3,9 +3,10 @@
 use std::time::{Duration, Instant};
 
 use quorate_admin::log_ends::Name;
-use quorate_admin::{Admin, Connector, Endpoint, ErrorKind, block_on, log_dirs};
+use quorate_admin::{Admin, Connector, Endpoint, block_on, log_dirs};
 use quorate_core::message::ErrorCode;
 use quorate_metadata::Metadata;
+use quorate_offline::conditions::{Unfit, awaited_heartbeats};
 use quorate_offline::electing::name;
 use quorate_offline::replay::quorum::Mirror;
 use quorate_server::balance::{Memory, Stage, State, StoredPlan};
@@ -20,7 +21,7 @@ use super::brokers::{BrokerClient, other_cluster};
 use super::sizes::{Survey, unreadable};
 use super::status::Outcome;
 use crate::client::{Brokers, Controllers, Prefer};
-use crate::commands::broker::conditions::{Unfit, awaited_heartbeats};
+use crate::commands::broker::read_view;
 use crate::failure::Failure;
 use crate::progress::printer;
 use crate::terminal::note;
@@ -137,7 +138,8 @@ impl Cluster {
         let started = std::time::Instant::now();
         let mut is_reported = false;
         loop {
-            let unfit = Unfit::read(&self.admin, metadata, quorate_server::Permission::Receive)?;
+            let view = read_view(&self.admin)?;
+            let unfit = Unfit::new(view.as_ref(), metadata, quorate_server::Permission::Receive);
             let undecided = unfit.undecided();
             if undecided.is_empty() || started.elapsed() >= self.timeout {
                 return Ok(unfit);
@@ -156,10 +158,8 @@ impl Cluster {
 
     /// Returns the leader's progress, or `None` if that leader does not execute plans.
     pub(super) fn progress(&self) -> Result<Option<DescribedPlan>, Failure> {
-        match block_on(self.admin.brokers()) {
-            Err(error) if error.kind() == ErrorKind::Unsupported => Ok(None),
-            result => Ok(result?.view.health.and_then(|health| health.moves)),
-        }
+        let view = read_view(&self.admin)?;
+        Ok(view.and_then(|view| view.health).and_then(|health| health.moves))
     }
 
     pub(super) fn alter(

@@ -2,34 +2,31 @@
 
 use std::collections::BTreeMap;
 
-use quorate_admin::{Admin, ErrorKind, FindingKind, block_on};
+use quorate_admin::FindingKind;
 use quorate_metadata::Metadata;
 use quorate_server::{Condition, Permission};
-
-use crate::failure::Failure;
+use quorate_wire::message::DescribeBrokersResponse;
 
 /// The warning for a leader that reports no conditions.
 const NOT_REPORTED: &str = "the leader is a Java controller or an older release, so it was not \
                             checked whether the brokers apply the metadata log";
 
 /// The running brokers whose condition lacks one permission.
-#[derive(Default)]
-pub(crate) struct Unfit {
+#[derive(Debug, Default)]
+pub struct Unfit {
     brokers: Vec<(i32, Condition)>,
     is_checked: bool,
 }
 
 impl Unfit {
     /// Examines the brokers that `metadata` shows as active. The others cannot be used anyway.
-    pub(crate) fn read(
-        admin: &Admin,
+    /// A Java leader has no `view`.
+    pub fn new(
+        view: Option<&DescribeBrokersResponse>,
         metadata: &Metadata,
         permission: Permission,
-    ) -> Result<Unfit, Failure> {
-        let view = match block_on(admin.brokers()) {
-            Err(error) if error.kind() == ErrorKind::Unsupported => return Ok(Unfit::default()),
-            result => result?.view,
-        };
+    ) -> Unfit {
+        let Some(view) = view else { return Unfit::default() };
         let is_checked = view.brokers.iter().all(|broker| !broker.condition.is_empty());
         let mut reported = BTreeMap::new();
         if is_checked {
@@ -52,26 +49,27 @@ impl Unfit {
                 brokers.push((broker.id(), condition));
             }
         }
-        Ok(Unfit { brokers, is_checked })
+        Unfit { brokers, is_checked }
     }
 
     /// Forgets the brokers whose condition does not matter.
-    pub(crate) fn ignore(&mut self, ids: &[i32]) {
+    pub fn ignore(&mut self, ids: &[i32]) {
         self.brokers.retain(|(id, _)| !ids.contains(id));
     }
 
-    pub(crate) fn ids(&self) -> Vec<i32> {
+    /// Returns the ids of the brokers.
+    pub fn ids(&self) -> Vec<i32> {
         self.brokers.iter().map(|(id, _)| *id).collect()
     }
 
     /// Returns the brokers that their next heartbeats may show to be fit.
-    pub(crate) fn undecided(&self) -> Vec<i32> {
+    pub fn undecided(&self) -> Vec<i32> {
         let undecided = self.brokers.iter().filter(|(_, own)| !own.permits(Permission::Decide));
         undecided.map(|(id, _)| *id).collect()
     }
 
     /// Returns one line for each broker, which ends with the `consequence`.
-    pub(crate) fn warnings(&self, consequence: &str) -> Vec<String> {
+    pub fn warnings(&self, consequence: &str) -> Vec<String> {
         let describe = |(id, condition): &(i32, Condition)| {
             format!("broker {id} {}, so it {consequence}", condition.phrase())
         };
@@ -84,7 +82,7 @@ impl Unfit {
 }
 
 /// Describes the wait for the [undecided](Unfit::undecided) brokers.
-pub(crate) fn awaited_heartbeats(ids: &[i32]) -> String {
+pub fn awaited_heartbeats(ids: &[i32]) -> String {
     let noun = if ids.len() == 1 { "broker" } else { "brokers" };
     format!("a current heartbeat of {noun} {}", quorate_admin::join_ids(ids.iter().copied()))
 }
