@@ -125,6 +125,17 @@ impl ClusterReport {
         report
     }
 
+    /// Creates a command's report from the leader's view of the brokers, without the settings.
+    pub fn of_leader(
+        survey: &Survey,
+        leader: &QuorumDescription,
+        view: DescribeBrokersResponse,
+    ) -> ClusterReport {
+        let mut report = ClusterReport::default();
+        report.add_view(survey, leader, view);
+        report
+    }
+
     /// Returns whether the leader cannot report on the partitions, so that a command should read
     /// them from the metadata log.
     pub fn needs_metadata(&self) -> bool {

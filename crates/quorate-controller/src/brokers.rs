@@ -244,7 +244,7 @@ impl Brokers {
 
     /// Notes the brokers that elections pass over.
     fn update_ranking(&mut self, turn: &Turn<'_, '_>) {
-        if turn.now() < self.next_ranking {
+        if turn.now() < self.next_ranking || !turn.config.ranks_candidates {
             return;
         }
         self.next_ranking = turn.now() + RANKING_INTERVAL;

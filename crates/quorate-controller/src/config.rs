@@ -3,6 +3,7 @@
 mod security;
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use quorate_core::{Endpoints, ListenerName, NodeId};
@@ -61,6 +62,16 @@ pub struct ControllerConfig {
     /// that was below its minimum. Brokers drop it within 1.5 times `replica.lag.time.max.ms`.
     #[doc(hidden)]
     pub catch_up_time: Duration,
+    /// For the simulator: divides the fixed waits of ten seconds or more, and the leaderships in one
+    /// step of a rebalance. One simulated partition then stands for this many real ones.
+    #[doc(hidden)]
+    pub time_divisor: NonZeroU32,
+    /// For the simulator: without this, a rebalance moves all leaderships at once, as in Kafka.
+    #[doc(hidden)]
+    pub paces_rebalance: bool,
+    /// For the simulator: without this, elections ignore the brokers' conditions, as in Kafka.
+    #[doc(hidden)]
+    pub ranks_candidates: bool,
     /// The brokers' `replica.lag.time.max.ms`, as far as the controller's own file tells.
     pub(crate) replica_lag: Duration,
     /// `quorate.broker.impaired.failover.enable`.
@@ -185,6 +196,9 @@ impl ControllerConfig {
             step_partitions: 1000,
             atomic_partitions: crate::turn::MAX_BATCH_RECORDS - 1,
             catch_up_time: Duration::from_secs(45),
+            time_divisor: NonZeroU32::MIN,
+            paces_rebalance: true,
+            ranks_candidates: true,
             replica_lag: Duration::from_secs(30),
             impaired_failover: false,
             expects_zookeeper: false,
@@ -198,6 +212,11 @@ impl ControllerConfig {
                 silence_timeout: None,
             },
         }
+    }
+
+    /// Returns the length of a fixed wait, which only the simulator shortens.
+    pub(crate) fn scaled(&self, wait: Duration) -> Duration {
+        wait / self.time_divisor.get()
     }
 
     /// Lists the keys that [`set`](ControllerConfig::set) reads. They include the broker-level

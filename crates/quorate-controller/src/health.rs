@@ -174,7 +174,7 @@ impl Health {
                 // One late heartbeat of a previous incarnation is normal.
                 Rejection::UNREGISTERED => entry.first < entry.last && age < RETRY,
                 _ => {
-                    age < RECENT
+                    age < judge.config.scaled(RECENT)
                         || (health.down.contains(id) && brokers.since() <= entry.last + RETRY)
                 }
             };

@@ -292,9 +292,9 @@ impl Executor {
     }
 
     /// Describes the wait that needs an operator, if there is one.
-    fn stall(&self, now: Instant) -> Option<&str> {
+    fn stall(&self, turn: &Turn<'_, '_>) -> Option<&str> {
         let pass = &self.previous;
-        if now.since(self.advanced_at) > STALLED_AFTER {
+        if turn.now().since(self.advanced_at) > turn.config.scaled(STALLED_AFTER) {
             let obstacle = pass.describe_wait(|wait| wait != Wait::Turn);
             return obstacle.or_else(|| pass.describe_wait(|wait| wait == Wait::Turn));
         }
@@ -307,7 +307,7 @@ impl Executor {
 
     fn publish(&mut self, turn: &Turn<'_, '_>) {
         let mut status = self.previous.status.clone();
-        let stall = self.stall(turn.now());
+        let stall = self.stall(turn);
         let (state, problem) = match (self.state, self.plan.damage) {
             (State::Cancelled, _) => ("cancelling", status.problem.clone()),
             (_, Some(damage)) => ("paused", format!("the plan is damaged: {damage}")),

@@ -13,6 +13,7 @@ use tracing::warn;
 use super::disks::{Disks, Name};
 use super::reading::{Addresses, Attempts, Listeners, Origin, Reading};
 use super::sizes::Sizes;
+use crate::ControllerConfig;
 use crate::turn::Turn;
 
 /// The pause between two readings of a broker grows with its replicas, and with each failure.
@@ -153,7 +154,7 @@ impl Readings {
         for broker in latest.brokers() {
             let id = broker.id();
             let source = self.sources.entry(id).or_default();
-            if let Some(disks) = source.collect(now, id, self.is_needed) {
+            if let Some(disks) = source.collect(now, turn.config, id, self.is_needed) {
                 turn.requests.expects_disks = true;
                 if self.is_needed {
                     self.sizes.0.insert(id, Arc::new(disks));
@@ -256,21 +257,28 @@ impl Source {
     }
 
     /// Handles the outcome of the pending inquiry, if it has one. Returns the new disks.
-    fn collect(&mut self, now: Instant, broker: i32, is_needed: bool) -> Option<Disks> {
+    fn collect(
+        &mut self,
+        now: Instant,
+        config: &ControllerConfig,
+        broker: i32,
+        is_needed: bool,
+    ) -> Option<Disks> {
         let outcome = match self.pending.as_ref()?.result.try_recv() {
             Ok(outcome) => outcome,
             Err(TryRecvError::Empty) => return None,
             Err(TryRecvError::Disconnected) => Err("cannot start a thread".to_owned()),
         };
         let pending = self.pending.take()?;
-        let longest = if is_needed { MAX_PAUSE } else { RESTING_PAUSE };
+        let resting_pause = config.scaled(RESTING_PAUSE);
+        let longest = if is_needed { MAX_PAUSE } else { resting_pause };
         let pause = |seconds: usize| Duration::from_secs(seconds as u64).clamp(MIN_PAUSE, longest);
         match outcome {
             Ok((disks, is_accepted)) => {
                 let replicas: usize = disks.directories.iter().map(|own| own.replicas).sum();
                 self.due = now
                     + match (is_needed, disks.has_history) {
-                        (false, _) => RESTING_PAUSE,
+                        (false, _) => resting_pause,
                         (true, false) => MIN_PAUSE,
                         (true, true) => pause(replicas / REPLICAS_PER_SECOND),
                     };
@@ -279,7 +287,7 @@ impl Source {
             }
             Err(error) => {
                 self.due = now + pause(self.attempts.failures());
-                self.on_failure(now, broker, &error);
+                self.on_failure(now, config, broker, &error);
                 None
             }
         }
@@ -300,14 +308,15 @@ impl Source {
         }
     }
 
-    fn on_failure(&mut self, now: Instant, broker: i32, error: &str) {
+    fn on_failure(&mut self, now: Instant, config: &ControllerConfig, broker: i32, error: &str) {
         let since = *self.failing_since.get_or_insert(now);
         let is_new = self.attempts.on_failure(error);
         if let Reading::Unreadable(error) = self.attempts.judge(now, None, None) {
             if is_new {
                 warn!(broker, ?error, "cannot read the sizes of a broker");
             }
-            self.failure = Some((error.to_owned(), now.since(since) >= REPORTED_AFTER));
+            let has_lasted = now.since(since) >= config.scaled(REPORTED_AFTER);
+            self.failure = Some((error.to_owned(), has_lasted));
         }
     }
 }

@@ -160,7 +160,8 @@ impl Detector {
     /// Counts a false alarm if the broker's session would have lasted until now.
     pub(super) fn on_unfenced(&mut self, turn: &mut Turn<'_, '_>, broker: i32) {
         if self.watches.get_mut(&broker).is_some_and(|it| std::mem::take(&mut it.is_fenced_early)) {
-            let backoff = self.histories.entry(broker).or_default().on_false_alarm(turn.now());
+            let history = self.histories.entry(broker).or_default();
+            let backoff = history.on_false_alarm(turn.now(), turn.config);
             turn.requests.counters.false_fencings += 1;
             warn!(broker, ?backoff, "broker is alive after an early fencing; backing off");
         }

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use quorate_core::Instant;
 
+use crate::ControllerConfig;
+
 const MIN_BACKOFF: Duration = Duration::from_secs(60);
 const MAX_BACKOFF: Duration = Duration::from_secs(3600);
 
@@ -128,10 +130,13 @@ impl History {
     }
 
     /// Starts and returns the backoff. It doubles until [`MAX_BACKOFF`] passes without an alarm.
-    pub(super) fn on_false_alarm(&mut self, now: Instant) -> Duration {
-        self.backoff = match now.since(self.weak_from) < MAX_BACKOFF {
-            true => (self.backoff * 2).clamp(MIN_BACKOFF, MAX_BACKOFF),
-            false => MIN_BACKOFF,
+    pub(super) fn on_false_alarm(&mut self, now: Instant, config: &ControllerConfig) -> Duration {
+        let shortest = config.scaled(MIN_BACKOFF);
+        let longest = config.scaled(MAX_BACKOFF);
+        self.backoff = if now.since(self.weak_from) < longest {
+            (self.backoff * 2).clamp(shortest, longest)
+        } else {
+            shortest
         };
         self.weak_from = now + self.backoff;
         if let Some((_, evidence, was_false)) = &mut self.latest {

@@ -98,7 +98,7 @@ impl Incidents {
                 restart_end: broker.and_then(|own| self.shutdown_end(now, config, own, brokers)),
             };
             let mut history = previous.remove(&id).unwrap_or_else(|| History::new(epoch));
-            history.record(now, lag_timeout(config), &sample);
+            history.record(now, config, &sample);
             self.by_broker.insert(id, history);
         }
         let all = self.by_broker.values().map(|history| &history.outages);
@@ -152,17 +152,18 @@ impl Incidents {
         broker: &Broker,
         brokers: Option<&Brokers>,
     ) -> Option<Instant> {
+        let restart = config.scaled(RESTART);
         if let Some(released_at) = brokers.and_then(|brokers| brokers.released_at(broker)) {
-            return Some(released_at + RESTART);
+            return Some(released_at + restart);
         }
         if !broker.in_controlled_shutdown() {
             return None;
         }
         if !broker.is_fenced() {
-            return Some(now + RESTART);
+            return Some(now + restart);
         }
         match self.shutdowns.age(broker) {
-            Some(age) => Some(now + RESTART.saturating_sub(age)),
+            Some(age) => Some(now + restart.saturating_sub(age)),
             // The shutdown can be of any age, so it gets only the time of any other incident.
             None => Some(now + 2 * lag_timeout(config)),
         }
@@ -194,7 +195,8 @@ impl History {
         }
     }
 
-    fn record(&mut self, now: Instant, lag_timeout: Duration, sample: &Sample) {
+    fn record(&mut self, now: Instant, config: &ControllerConfig, sample: &Sample) {
+        let lag_timeout = lag_timeout(config);
         let whole_since = match self.replicas {
             Replicas::Whole(since) => Some(since),
             _ => None,
@@ -227,7 +229,8 @@ impl History {
             self.incident.get_or_insert(Incident { since: now, has_relapsed, restart_end: None });
         incident.has_relapsed |= has_relapsed;
         if let Some(end) = sample.restart_end {
-            let latest_end = incident.restart_end.unwrap_or(incident.since + RESTART);
+            let latest_end =
+                incident.restart_end.unwrap_or(incident.since + config.scaled(RESTART));
             incident.restart_end = Some(end.min(latest_end));
         }
     }

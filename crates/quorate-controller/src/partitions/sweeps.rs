@@ -99,8 +99,9 @@ impl Sweeps {
         broker: i32,
     ) -> Vec<MetadataRecord> {
         self.warming.retain(|_, end| *end > turn.now());
-        if turn.latest().summary().imbalanced_partition_count() > 0 {
-            self.warming.insert(broker, turn.now() + WARM_UP);
+        let config = turn.config();
+        if config.paces_rebalance && turn.latest().summary().imbalanced_partition_count() > 0 {
+            self.warming.insert(broker, turn.now() + config.scaled(WARM_UP));
         }
         let mut updater = Updater::new(turn, removals).with_unfenced(broker);
         let leaderless = turn.latest().partitions_in(PartitionSet::Leaderless, None);
@@ -133,7 +134,9 @@ impl Sweeps {
     fn rebalance(&mut self, turn: &Turn<'_, '_>, updater: &mut Updater<'_, '_, '_>) {
         let (now, latest, config) = (turn.now(), turn.latest(), turn.config());
         let before = self.preferred.cursor.map_or(0, |_| self.rebalanced);
-        let quota = REBALANCE_LEADERSHIPS.max(before / STEADY_PAUSES);
+        let steady = REBALANCE_LEADERSHIPS.div_ceil(config.time_divisor.get() as usize);
+        let quota =
+            if config.paces_rebalance { steady.max(before / STEADY_PAUSES) } else { usize::MAX };
         let (mut rest, mut last, mut moved) = (latest.partitions(self.preferred.cursor), None, 0);
         for partition in rest.by_ref().take(config.step_partitions.max(1)) {
             last = Some(partition.id());

@@ -109,7 +109,7 @@ impl Executor {
                 self.pass.add_wait(latest, &planned, wait);
             }
         }
-        self.account(turn.now(), index, stage, is_active);
+        self.account(turn, index, stage, is_active);
     }
 
     fn act(
@@ -218,7 +218,8 @@ impl Executor {
     }
 
     /// Adds a move to the counts and to the used space.
-    fn account(&mut self, now: Instant, index: usize, stage: Stage, is_active: bool) {
+    fn account(&mut self, turn: &Turn<'_, '_>, index: usize, stage: Stage, is_active: bool) {
+        let now = turn.now();
         let planned = &self.plan.moves[index];
         let pass = &mut self.pass;
         let size = planned.size.cast_signed();
@@ -247,7 +248,7 @@ impl Executor {
         if stage == Stage::Changed {
             return;
         }
-        if now < ended + DELETION_DELAY {
+        if now < ended + turn.config.scaled(DELETION_DELAY) {
             pass.frees_space = true;
             return;
         }

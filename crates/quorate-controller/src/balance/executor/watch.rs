@@ -127,7 +127,8 @@ impl Executor {
         let Visit { turn, readings, planned, topic, .. } = *visit;
         let Reading::Known(disks) = readings.of(turn, id) else { return false };
         let Some((since, _)) = self.active.get(&planned.id) else { return false };
-        let is_due = readings.read_at(id).is_some_and(|read_at| *since + CREATION < read_at);
+        let due = *since + turn.config.scaled(CREATION);
+        let is_due = readings.read_at(id).is_some_and(|read_at| due < read_at);
         is_due && disks.replica(topic, planned.id.index).is_none()
     }
 }
