@@ -12,6 +12,8 @@ mod checkers;
 mod cluster;
 mod evidence;
 mod history;
+#[doc(hidden)]
+pub mod incidents;
 mod model;
 mod plans;
 mod probe;

@@ -63,8 +63,9 @@ pub(crate) fn run_with(
     is_traced: bool,
 ) -> Outcome {
     keep_panics_quiet();
-    IS_RUNNING.set(true);
+    // A workload can make a whole run of its own here, to compare this one with.
     let mut world = World::new(plan, seed, workload.clone(), is_traced);
+    IS_RUNNING.set(true);
     // A replica that finds a fault of its own stops with an assertion: a promise too.
     let ended = catch_unwind(AssertUnwindSafe(|| world.run()));
     IS_RUNNING.set(false);

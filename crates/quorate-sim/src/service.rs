@@ -8,6 +8,7 @@ use quorate_core::Instant;
 use quorate_driver::apply::ApplyQueue;
 use quorate_driver::driver::LeaderCall;
 use quorate_driver::service::{ReplyId, Service, ServiceAction, ServiceHost, ServiceInput};
+use quorate_wire::message::DescribeReplicaResponse;
 
 use crate::clock::Micros;
 use crate::counters::Extra;
@@ -49,6 +50,9 @@ pub(crate) trait Clients<M> {
 
     /// Describes what has yet to recover in the quiet phase. `nodes` are those that must be up.
     fn unsettled(&self, nodes: &[usize]) -> Option<String>;
+
+    /// The time that the service needs for that, beyond the recovery of the quorum.
+    fn settling_time(&self) -> Micros;
 }
 
 pub(crate) enum ClientEvent<'a> {
@@ -65,6 +69,8 @@ pub(crate) enum ClientEvent<'a> {
     Response { node: usize, id: ReplyId, frame: Option<Bytes> },
     /// A node's service sends a request to its leader.
     LeaderCall { node: usize, call: LeaderCall },
+    /// The result of [`Effect::Survey`]. A node that is down or paused has no view.
+    Views(Vec<Option<DescribeReplicaResponse>>),
 }
 
 /// An effect of the clients on the run. Requests, inputs and faults follow only from a timer.
@@ -82,6 +88,8 @@ pub(crate) enum Effect {
         input: ServiceInput,
     },
     Fault(Action),
+    /// Asks every node to describe itself.
+    Survey,
     Count(Extra),
     Note {
         node: usize,

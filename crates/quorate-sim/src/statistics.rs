@@ -91,6 +91,8 @@ impl Statistics {
             _ if name.starts_with("fencing:") => scenario == "fencing",
             _ if name.starts_with("impaired:") => scenario == "impaired",
             _ if name.starts_with("disks:") => scenario == "disks",
+            _ if name.starts_with("incidents:") => scenario == "incidents",
+            _ if name.starts_with("accepted:") => false,
             _ if name.starts_with("moves:") => scenario == "moves",
             _ if name.starts_with(APP) => scenario == "app",
             _ if name.starts_with("script:") => scenario == "start-scripts",

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use clap::Parser;
 use quorate_sim::app::{self, Apps, Chain, leases};
 #[cfg(feature = "controller")]
-use quorate_sim::controller::{self, Controllers};
+use quorate_sim::controller::{self, Controllers, incidents};
 use quorate_sim::scenarios::{self, Scenario};
 use quorate_sim::statistics::Statistics;
 use quorate_sim::workload::{Ledger, Workload};
@@ -47,6 +47,10 @@ struct Options {
     /// Prints every event in the run of `--seed`.
     #[arg(long, requires = "seed")]
     trace: bool,
+    /// Prints the faults, findings and actions in the run of `--seed`, and in its reference run. Only
+    /// the scenarios `incidents` and `incidents-real-timers` have them.
+    #[arg(long, requires = "seed")]
+    timeline: bool,
     /// Saves progress to this file, and resumes from it.
     #[arg(long)]
     resume: Option<PathBuf>,
@@ -94,6 +98,8 @@ fn run(options: &Options) -> Result<Result<String, String>> {
                 controller::MOVES,
                 controller::IMPAIRED,
                 controller::DISKS,
+                incidents::SCENARIO,
+                incidents::REAL_TIMERS,
             ],
         ]
         .concat(),
@@ -123,20 +129,22 @@ fn run(options: &Options) -> Result<Result<String, String>> {
         bail!("--resume needs one scenario, not {ALL}");
     }
     let mut findings = Vec::new();
-    for scenario in &all {
+    for scenario in all.iter().filter(|scenario| !scenario.name.starts_with(INCIDENTS)) {
         match run_scenario(options, scenario.name)? {
             Ok(figures) => println!("sim: {figures}"),
             Err(finding) => findings.push(format!("{}: {finding}", scenario.name)),
         }
     }
     Ok(match findings.is_empty() {
-        true => Ok(format!("all {} scenarios", all.len())),
+        true => Ok("all scenarios".to_owned()),
         false => Err(findings.join("; ")),
     })
 }
 
-/// The name that selects every scenario.
+/// The name that selects every scenario, except those whose seeds take seconds.
 const ALL: &str = "all";
+/// The prefix of their names.
+const INCIDENTS: &str = "incidents";
 
 fn run_scenario(options: &Options, name: &str) -> Result<Result<String, String>> {
     if name == leases::SCENARIO.name {
@@ -144,6 +152,12 @@ fn run_scenario(options: &Options, name: &str) -> Result<Result<String, String>>
     }
     if name == app::SCENARIO.name {
         return simulate(options, &app::SCENARIO, &Apps::new(Chain::default, |number| number));
+    }
+    #[cfg(feature = "controller")]
+    for scenario in [&incidents::SCENARIO, &incidents::REAL_TIMERS] {
+        if name == scenario.name {
+            return simulate_incidents(options, scenario);
+        }
     }
     if ["controller", "fencing", "moves", "impaired", "disks"].contains(&name) {
         #[cfg(feature = "controller")]
@@ -164,6 +178,27 @@ fn run_scenario(options: &Options, name: &str) -> Result<Result<String, String>>
     let scenario = scenarios::find(name)
         .with_context(|| format!("no scenario is named {name}; --list names them"))?;
     simulate(options, scenario, &Ledger)
+}
+
+/// Adds the timeline of a failure, and the judgement over all seeds.
+#[cfg(feature = "controller")]
+fn simulate_incidents(
+    options: &Options,
+    scenario: &'static Scenario,
+) -> Result<Result<String, String>> {
+    let workload = incidents::Incidents::of(scenario);
+    let result = simulate(options, scenario, &workload)?;
+    // After a failure, the last run is the shrunk one.
+    let has_shrunk = result.is_err() && !options.no_shrink && options.without.is_empty();
+    if options.timeline || has_shrunk {
+        print!("{}", workload.timeline(options.timeline));
+    }
+    if result.is_err() {
+        return Ok(result);
+    }
+    let comparisons = workload.comparisons();
+    print!("{}", comparisons.table());
+    Ok(comparisons.check().and(result))
 }
 
 fn simulate(

@@ -1,6 +1,7 @@
 //! A simulated broker: its life cycle, its view of the metadata and its requests (KIP-631).
 
 mod directories;
+mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -16,6 +17,7 @@ use quorate_wire::message::{
 
 use self::directories::Directory;
 pub(super) use self::directories::Repair;
+use self::work::Delta;
 use super::model::{Model, PartitionKey};
 use super::replica::Replica;
 use super::rpc::{Body, Request};
@@ -64,6 +66,8 @@ pub(super) struct Outages {
     pub(super) writes: Micros,
     /// Its followers cannot reach it.
     pub(super) listener: Micros,
+    /// It cannot reach its leaders.
+    pub(super) fetches: Micros,
 }
 
 #[derive(Debug, Default)]
@@ -87,6 +91,8 @@ pub(super) struct Broker {
     /// The partitions and partition epochs for which it has proposed an ISR.
     pub(super) proposals: BTreeSet<(PartitionKey, i32)>,
     pub(super) metadata_end: Offset,
+    /// The records that it is working on, in a run in which that takes time.
+    delta: Option<Delta>,
     /// The directories that AlterReplicaLogDirs has chosen for future replicas.
     pub(super) choices: BTreeMap<PartitionKey, Uuid>,
     directories: Vec<Directory>,
@@ -112,6 +118,7 @@ impl Broker {
     pub(super) fn stop(&mut self, is_clean: bool) {
         self.phase = Phase::Down;
         (self.metadata, self.metadata_end, self.choices) = Default::default();
+        self.delta = None;
         for replica in self.replicas.values_mut() {
             replica.leader = None;
         }
@@ -165,28 +172,48 @@ impl Broker {
         if !self.is_serving() {
             return;
         }
-        self.replicas.retain(|key, _| {
-            self.metadata.partitions.get(key).is_some_and(|it| it.replicas.contains(&self.id))
-        });
-        for (key, state) in &self.metadata.partitions {
-            if state.replicas.contains(&self.id) {
-                let min_isr = self.metadata.min_isr(*key);
-                let chosen = self.choices.remove(key);
-                let mut replica = self.replicas.remove(key).unwrap_or_else(|| {
-                    // Kafka tries no other directory than the one that a client has chosen.
-                    if let Some(directory) = chosen
-                        && chosen == self.failed_directory
-                    {
-                        return Replica { directory, is_offline: true, ..Replica::default() };
-                    }
-                    let directory =
-                        self.choose_directory(*key, chosen.or(state.directory(self.id)));
-                    Replica { directory, ..Replica::default() }
-                });
-                replica.on_metadata(now, self.id, state, min_isr);
-                self.replicas.insert(*key, replica);
-            }
+        let metadata = Rc::clone(&self.metadata);
+        self.replicas.retain(|key, _| metadata.partitions.contains_key(key));
+        for key in metadata.partitions.keys() {
+            self.update_replica(now, *key, &metadata);
         }
+    }
+
+    /// Creates, changes or deletes one replica.
+    fn update_replica(&mut self, now: Micros, key: PartitionKey, metadata: &Model) {
+        let state = metadata.partitions.get(&key);
+        let Some(state) = state.filter(|state| state.replicas.contains(&self.id)) else {
+            self.replicas.remove(&key);
+            return;
+        };
+        let chosen = self.choices.remove(&key);
+        if !self.replicas.contains_key(&key) {
+            let replica = self.create_replica(key, chosen, state.directory(self.id));
+            self.replicas.insert(key, replica);
+        }
+        let replica = self.replicas.get_mut(&key).expect("the replica exists by now");
+        replica.on_metadata(now, self.id, state, metadata.min_isr(key));
+    }
+
+    fn create_replica(
+        &self,
+        key: PartitionKey,
+        chosen: Option<Uuid>,
+        assigned: Option<Uuid>,
+    ) -> Replica {
+        // Kafka tries no other directory than the one that a client has chosen.
+        if let Some(directory) = chosen
+            && chosen == self.failed_directory
+        {
+            return Replica { directory, is_offline: true, ..Replica::default() };
+        }
+        Replica { directory: self.choose_directory(key, chosen.or(assigned)), ..Replica::default() }
+    }
+
+    /// Whether the network lets it fetch from a leader.
+    pub(super) fn reaches(&self, now: Micros, leader: &Broker) -> bool {
+        let own = self.outages.replication.max(self.outages.fetches);
+        own.max(leader.outages.replication).max(leader.outages.listener) <= now
     }
 
     /// Builds a heartbeat, or the registration while the broker has no epoch.
@@ -253,7 +280,7 @@ impl Broker {
     pub(super) fn alter_partition(&mut self, now: Micros, settings: &Settings) -> Option<Request> {
         let (broker_id, broker_epoch) = (self.id, self.epoch?);
         let version = if settings.has_replica_epochs() { 3 } else { 2 };
-        let oldest = now.saturating_sub(settings.replica_lag);
+        let oldest = settings.last_isr_check(now, self.id).saturating_sub(settings.replica_lag);
         let mut topics: BTreeMap<Uuid, Vec<_>> = BTreeMap::new();
         for ((topic, index), replica) in &mut self.replicas {
             if let Some(leader) = &mut replica.leader

@@ -23,4 +23,8 @@ pub const CHECKERS: &[&str] = &[
     lost_copies::NAME,
     snapshot_state::NAME,
     moves::NAME,
+    super::cluster::incidents::VERDICT,
+    super::cluster::incidents::APPROVALS,
+    super::cluster::incidents::NO_HARM,
+    super::cluster::incidents::REST,
 ];

@@ -5,6 +5,7 @@ mod commits;
 mod disks;
 mod faults;
 mod impaired;
+pub(super) mod incidents;
 mod network;
 mod quiet;
 mod receivers;
@@ -67,12 +68,15 @@ pub(super) struct Cluster {
     impairments: Vec<impaired::Record>,
     disks: Option<disks::Disks>,
     receivers: Option<receivers::Receivers>,
+    incidents: Option<Box<incidents::Run>>,
     admin: Admin,
     history: History,
     prefix: AppendPrefix,
     images: Images,
     snapshots: SnapshotState,
     messages: Messages,
+    /// The acknowledged messages that clean elections have lost.
+    lost_messages: usize,
     producer_ids: ProducerIds,
 }
 
@@ -104,6 +108,17 @@ impl Cluster {
         let receivers = (has_moves || has_disks).then(|| {
             receivers::Receivers::new(settings.brokers, has_disks, &mut Random::new(!seed))
         });
+        let mut cluster = Cluster::with_settings(plan, settings, random, has_failover);
+        cluster.appearances = has_early_fencing.then(Appearances::default);
+        Cluster { disks, receivers, ..cluster }
+    }
+
+    fn with_settings(
+        plan: &Plan,
+        settings: Settings,
+        random: Random,
+        has_failover: bool,
+    ) -> Cluster {
         let (reporter, reports) = channel();
         Cluster {
             settings,
@@ -124,16 +139,18 @@ impl Cluster {
             network: Network::new(plan.network),
             brokers: (0..settings.brokers).map(|index| Broker::new(index, &settings)).collect(),
             absent: None,
-            appearances: has_early_fencing.then(Appearances::default),
+            appearances: None,
             impairments: vec![Default::default(); settings.brokers],
-            disks,
-            receivers,
+            disks: None,
+            receivers: None,
+            incidents: None,
             admin: Admin::default(),
             history: History::default(),
             prefix: AppendPrefix::default(),
             images: Images::default(),
             snapshots: SnapshotState::default(),
             messages: Messages::default(),
+            lost_messages: 0,
             producer_ids: ProducerIds::default(),
         }
     }
@@ -170,15 +187,20 @@ impl Cluster {
     fn on_timer(&mut self, facts: &Facts) {
         match self.timers.pop_first().expect("every timer fires once").1 {
             Timer::Tick => {
-                self.tick_brokers(facts);
-                self.tick_disks();
-                self.update_appearances(facts);
+                if self.settings.has_incidents {
+                    self.with_run(|cluster, run| cluster.tick_incidents(run, facts));
+                } else {
+                    self.tick_brokers(facts);
+                    self.tick_disks();
+                    self.update_appearances(facts);
+                }
                 self.retry_calls(facts);
                 self.verify(availability::NAME, self.availability().check());
                 if self.is_quiet() {
                     self.recover(facts);
                 }
-                let delay = self.random.within(10 * MS, 50 * MS);
+                let fixed = self.incidents.as_ref().map(|run| run.timers().tick);
+                let delay = fixed.unwrap_or_else(|| self.random.within(10 * MS, 50 * MS));
                 self.after(delay, Timer::Tick);
             }
             Timer::Arrival(packet) => self.on_packet(facts, packet),
@@ -195,10 +217,13 @@ impl Cluster {
     fn update_appearances(&mut self, facts: &Facts) {
         let (now, is_quiet) = (self.now, self.is_quiet());
         if self.appearances.as_mut().is_some_and(|it| it.update(now, is_quiet, &self.brokers)) {
-            let running = (0..facts.nodes.len()).filter(|node| facts.nodes[*node].is_up);
-            self.effects
-                .extend(running.map(|node| Effect::Input { node, input: ServiceInput::Wake }));
+            self.wake_controllers(facts);
         }
+    }
+
+    fn wake_controllers(&mut self, facts: &Facts) {
+        let running = (0..facts.nodes.len()).filter(|node| facts.nodes[*node].is_up);
+        self.effects.extend(running.map(|node| Effect::Input { node, input: ServiceInput::Wake }));
     }
 
     fn operate(&mut self, facts: &Facts, pick: u64) {
@@ -242,6 +267,7 @@ impl Cluster {
                     self.verify(snapshot_state::NAME, result);
                 }
             }
+            Report::Applied(end) => self.applied[node] = end,
             Report::Appended(id) => self.network.on_appended(id),
             Report::Count(counter) => {
                 self.count(counter);
@@ -303,9 +329,14 @@ impl Clients<ServiceHost<Probe>> for Cluster {
         config.max_batch_bytes = self.max_batch_bytes;
         config.max_uncommitted_bytes = self.settings.max_uncommitted_bytes;
         let reports = Some(self.reporter.clone());
-        let mut controller = self.settings.controller(node);
+        if let Some(run) = &self.incidents {
+            let probe = Probe::new(run.controller(&self.settings, node), node, reports);
+            return ServiceHost::new(probe.without_details(), config);
+        }
+        let mut controller = self.settings.controller(self.settings.config(node));
         if let Some(appearances) = &self.appearances {
-            appearances.attach(&mut controller, node, self.reporter.clone());
+            appearances.attach(&mut controller);
+            Appearances::count(&mut controller, node, self.reporter.clone());
         }
         self.disks.iter().for_each(|it| it.attach(&mut controller));
         if self.receivers.as_ref().is_some_and(|receivers| receivers.has_client_file) {
@@ -328,15 +359,23 @@ impl Clients<ServiceHost<Probe>> for Cluster {
                 self.after(0, Timer::Tick);
             }
             ClientEvent::Timer => self.on_timer(facts),
+            // The script has read these from the plan.
+            ClientEvent::Operation(_) if self.settings.has_incidents => {}
             ClientEvent::Operation(pick) => self.operate(facts, pick),
             ClientEvent::Seen(seen) => self.on_seen(seen),
             ClientEvent::Response { node, id, frame } => self.on_reply(facts, node, id, frame),
             ClientEvent::LeaderCall { node, call } => self.register_controller(facts, node, call),
+            ClientEvent::Views(views) => self.with_run(|cluster, run| cluster.assess(run, views)),
         }
         std::mem::take(&mut self.effects)
     }
 
     fn unsettled(&self, nodes: &[usize]) -> Option<String> {
-        self.check_settled(nodes).err()
+        let of_incidents = self.incidents.as_ref().and_then(|run| run.unsettled());
+        of_incidents.or_else(|| self.check_settled(nodes).err())
+    }
+
+    fn settling_time(&self) -> Micros {
+        self.incidents.as_ref().map_or(0, |run| run.timers().longest_rest())
     }
 }

@@ -35,15 +35,13 @@ pub(super) struct Appearances {
 }
 
 impl Appearances {
-    /// Connects a controller, and counts its early fencings.
-    pub(super) fn attach(
-        &self,
-        controller: &mut Controller,
-        node: usize,
-        to: Sender<(usize, Report)>,
-    ) {
+    pub(super) fn attach(&self, controller: &mut Controller) {
         let observations = self.shared.clone();
         controller.set_broker_monitor(Box::new(Monitor { observations, targets: Vec::new() }));
+    }
+
+    /// Counts a controller's early fencings.
+    pub(super) fn count(controller: &mut Controller, node: usize, to: Sender<(usize, Report)>) {
         let mut counted = [0; 4];
         controller.on_overview(move |overview| {
             let counts = [
@@ -91,7 +89,7 @@ impl Appearances {
     /// Updates the observations. Returns whether a broker's appearance has changed.
     pub(super) fn update(&mut self, now: Micros, is_quiet: bool, brokers: &[Broker]) -> bool {
         self.lies.retain(|_, (_, until)| now < *until && !is_quiet);
-        let (mut has_changed, mut shared) = (false, self.shared.lock().expect("no panic"));
+        let mut has_changed = false;
         for broker in brokers {
             let appearance = match self.lies.get(&broker.id) {
                 Some((lie, _)) => *lie,
@@ -101,13 +99,20 @@ impl Appearances {
                 None if now < broker.outages.controller => Appearance::Silent,
                 None => Appearance::Alive,
             };
-            let current = self.current.entry(broker.id).or_insert((appearance, now));
-            if current.0 != appearance {
-                (*current, has_changed) = ((appearance, now), true);
-            }
-            shared
-                .insert(broker.id, observation(appearance, Duration::from_micros(now - current.1)));
+            has_changed |= self.set(now, broker.id, appearance);
         }
+        has_changed
+    }
+
+    /// Updates the observation of one broker. Returns whether its appearance has changed.
+    pub(super) fn set(&mut self, now: Micros, broker: i32, appearance: Appearance) -> bool {
+        let current = self.current.entry(broker).or_insert((appearance, now));
+        let has_changed = current.0 != appearance;
+        if has_changed {
+            *current = (appearance, now);
+        }
+        let seen = observation(appearance, Duration::from_micros(now - current.1));
+        self.shared.lock().expect("no panic").insert(broker, seen);
         has_changed
     }
 }

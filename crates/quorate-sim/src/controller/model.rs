@@ -155,6 +155,11 @@ impl Model {
         self.topics.iter().find(|(_, topic)| &*topic.name == name).map(|(id, _)| *id)
     }
 
+    /// Returns `TOPIC-INDEX`.
+    pub(super) fn partition_name(&self, key: PartitionKey) -> String {
+        format!("{}-{}", self.topics[&key.0].name, key.1)
+    }
+
     pub(super) fn partition(&self, topic: &str, index: i32) -> Option<&Partition> {
         self.partitions.get(&(self.topic_id(topic)?, index)).map(Rc::as_ref)
     }
@@ -318,6 +323,9 @@ impl Timeline {
     }
 
     pub(super) fn push(&mut self, offset: Offset, record: &MetadataRecord) -> Result<(), String> {
+        if let MetadataRecord::NoOp(_) = record {
+            return Ok(());
+        }
         let mut model = Model::clone(self.latest());
         model.replay(offset, record)?;
         self.models.push((offset.plus(1), Rc::new(model)));

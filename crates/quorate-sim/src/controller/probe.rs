@@ -19,10 +19,14 @@ pub struct Probe {
     reports: Option<Sender<(usize, Report)>>,
     end: Offset,
     is_leader: bool,
+    /// Whether it reports its images and the steps of long operations, which is most of a run's cost.
+    is_detailed: bool,
 }
 
 pub(super) enum Report {
     Sample(Box<Sample>),
+    /// The end of the applied log, in place of a sample.
+    Applied(Offset),
     /// The controller appended records for this request.
     Appended(ReplyId),
     Count(Extra),
@@ -43,7 +47,11 @@ impl Probe {
         node: usize,
         reports: Option<Sender<(usize, Report)>>,
     ) -> Probe {
-        Probe { controller, node, reports, end: Offset::ZERO, is_leader: false }
+        Probe { controller, node, reports, end: Offset::ZERO, is_leader: false, is_detailed: true }
+    }
+
+    pub(super) fn without_details(self) -> Probe {
+        Probe { is_detailed: false, ..self }
     }
 
     /// A digest of the committed state.
@@ -68,6 +76,9 @@ impl Probe {
     }
 
     fn sample(&self, checks_indexes: bool) {
+        if !self.is_detailed {
+            return self.report(|| Report::Applied(self.end));
+        }
         self.report(|| {
             let image = self.controller.image();
             let committed = image.committed();
@@ -135,7 +146,8 @@ impl Service for Probe {
 
     fn handle(&mut self, event: ServiceEvent, cx: &mut Context<'_>) {
         let had_capacity = cx.append_capacity() > 0;
-        let before = matches!(event, ServiceEvent::Tick).then(|| self.progress());
+        let is_watched = self.is_detailed && matches!(event, ServiceEvent::Tick);
+        let before = is_watched.then(|| self.progress());
         let request = if let ServiceEvent::Request { id, .. } = event { Some(id) } else { None };
         let next_offset = cx.next_offset();
         self.controller.handle(event, cx);

@@ -28,6 +28,12 @@ pub(super) struct Replica {
     /// Its directory has failed, so it neither leads nor fetches.
     pub(super) is_offline: bool,
     pub(super) leader: Option<Leader>,
+    /// The last time at which it acknowledged messages as the leader.
+    pub(super) acknowledged_at: Micros,
+    /// The bytes on its disk, and those that it must copy before it can keep up. Only the scenario
+    /// `incidents` counts them.
+    pub(super) stored_bytes: u64,
+    pub(super) missing_bytes: u64,
 }
 
 /// The state of one leader epoch.

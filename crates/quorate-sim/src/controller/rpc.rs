@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 pub(super) use quorate_core::message::code;
+use quorate_rpc::extension::{ExtensionRequest, ExtensionResponse};
 use quorate_wire::Message;
 use quorate_wire::frame::{SIZE_LEN, encode_request};
 use quorate_wire::message::{self as wire, ResponseHeader, response_header_version};
@@ -11,11 +12,14 @@ macro_rules! apis {
         #[derive(Debug)]
         pub(super) enum Body {
             $($api($request),)*
+            /// Quorate's own request for the active controller's view.
+            DescribeBrokers,
         }
 
         #[derive(Debug)]
         pub(super) enum Response {
             $($api(<$request as wire::Request>::Response),)*
+            DescribeBrokers(Box<wire::DescribeBrokersResponse>),
             /// An Envelope response without an embedded response.
             EnvelopeError(i16),
         }
@@ -24,12 +28,14 @@ macro_rules! apis {
             fn encode(&self, version: i16, id: i32) -> Bytes {
                 match self {
                     $(Body::$api(request) => encode(request, version, id),)*
+                    Body::DescribeBrokers => encode_describe_brokers(id),
                 }
             }
 
             fn decode(&self, frame: Bytes, version: i16, id: i32) -> Result<Response, String> {
                 match self {
                     $(Body::$api(_) => decode::<$request>(frame, version, id).map(Response::$api),)*
+                    Body::DescribeBrokers => decode_describe_brokers(frame),
                 }
             }
         }
@@ -114,6 +120,7 @@ impl Response {
             Response::AssignDirectories(it) => it.error_code == code,
             Response::UpdateFeatures(it) => it.error_code == code,
             Response::AlterConfigs(it) => it.responses.iter().any(|it| it.error_code == code),
+            Response::DescribeBrokers(view) => view.error_code == code,
             Response::EnvelopeError(error) => *error == code,
             Response::CreateTopics(it) => it.topics.iter().any(|it| it.error_code == code),
             Response::DeleteTopics(it) => it.responses.iter().any(|it| it.error_code == code),
@@ -128,6 +135,26 @@ impl Response {
 fn encode<R: wire::Request>(request: &R, version: i16, id: i32) -> Bytes {
     let parts = encode_request(version, id, "sim", request).expect("the version fits the request");
     Bytes::from(parts.concat()).split_off(SIZE_LEN)
+}
+
+const DESCRIBE_BROKERS: ExtensionRequest = ExtensionRequest::DescribeBrokers { only: None };
+
+fn encode_describe_brokers(id: i32) -> Bytes {
+    let parts = DESCRIBE_BROKERS.encode(id, "sim", None).expect("the client id is short");
+    Bytes::from(parts.concat()).split_off(SIZE_LEN)
+}
+
+fn decode_describe_brokers(frame: Bytes) -> Result<Response, String> {
+    let response = DESCRIBE_BROKERS.decode_response(frame).map_err(|error| error.to_string())?;
+    let ExtensionResponse::DescribeBrokers(result) = response else {
+        unreachable!("a response has the API of its request");
+    };
+    let view = result.unwrap_or_else(|error| {
+        let mut empty = wire::DescribeBrokersResponse::default();
+        empty.error_code = error.0;
+        empty
+    });
+    Ok(Response::DescribeBrokers(Box::new(view)))
 }
 
 fn decode<R: wire::Request>(

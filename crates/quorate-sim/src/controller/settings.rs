@@ -6,6 +6,7 @@ use quorate_controller::{Controller, ControllerConfig};
 use quorate_metadata::bootstrap::feature_level;
 use quorate_metadata::features::{ELIGIBLE_LEADER_REPLICAS, METADATA_VERSION};
 
+use super::incidents::shape::Shape;
 use super::model::MIN_ISR;
 use crate::clock::{MS, Micros};
 use crate::machine::{CLUSTER, endpoints, node_id};
@@ -52,6 +53,8 @@ pub(super) struct Settings {
     pub(super) impairments: u64,
     /// Whether those are the only faults of brokers, and no session expires.
     pub(super) is_calm: bool,
+    /// Whether this is the scenario `incidents`, whose faults are all fixed beforehand.
+    pub(super) has_incidents: bool,
     step_partitions: usize,
     max_idle_interval: Micros,
     /// The period of preferred and unclean leader elections.
@@ -90,6 +93,7 @@ impl Settings {
             plans: 0,
             impairments: 0,
             is_calm: false,
+            has_incidents: false,
             step_partitions: random.pick(&[1, 1, 2, 5, 1000]),
             max_idle_interval: random.pick(&[0, 500, 1000]) * MS,
             election_interval: Duration::from_secs(random.pick(&[3, 300, 300])),
@@ -154,6 +158,48 @@ impl Settings {
         }
     }
 
+    /// Takes the cluster and its timers from a shape, and turns all random faults off.
+    pub(super) fn for_incidents(shape: &Shape) -> Settings {
+        Settings {
+            metadata_version: if shape.has_elr { 30 } else { 20 },
+            has_elr: shape.has_elr,
+            brokers: shape.brokers,
+            directories: shape.directories,
+            racks: shape.racks,
+            min_isr: shape.min_isr,
+            heartbeat_interval: shape.timers.heartbeat,
+            session_timeout: shape.timers.session,
+            replica_lag: shape.timers.lag,
+            max_uncommitted_bytes: 4 << 20,
+            broker_faults: 0,
+            outages: 0,
+            lost_directories: 0,
+            reconfigurations: 0,
+            interruptions: 0,
+            lies: 0,
+            favours_disconnections: false,
+            demotions: 0,
+            plans: 0,
+            impairments: 0,
+            is_calm: false,
+            has_incidents: true,
+            step_partitions: 1000,
+            max_idle_interval: shape.timers.heartbeat,
+            election_interval: Duration::from_micros(shape.timers.rebalance_interval()),
+        }
+    }
+
+    /// The last time at which a broker looked for lagging followers. Kafka does that twice in
+    /// `replica.lag.time.max.ms`. The other scenarios do it all the time.
+    pub(super) fn last_isr_check(&self, now: Micros, broker: i32) -> Micros {
+        if !self.has_incidents {
+            return now;
+        }
+        let period = self.replica_lag / 2;
+        let phase = period * u64::from(broker.unsigned_abs() % 7) / 7;
+        now.saturating_sub((now + phase) % period)
+    }
+
     /// Whether Fetch and AlterPartition carry the followers' broker epochs (KIP-903, 3.5-IV1).
     pub(super) fn has_replica_epochs(&self) -> bool {
         self.metadata_version >= 10
@@ -174,7 +220,7 @@ impl Settings {
         self.metadata_version >= 15
     }
 
-    pub(super) fn controller(&self, node: usize) -> Controller {
+    pub(super) fn config(&self, node: usize) -> ControllerConfig {
         let mut config = ControllerConfig::new(node_id(node), CLUSTER, endpoints(node));
         config.broker_session_timeout = Duration::from_micros(self.session_timeout);
         config.max_idle_interval = Duration::from_micros(self.max_idle_interval);
@@ -192,6 +238,10 @@ impl Settings {
             config.set("quorate.broker.heal.after.ms", "500").expect("the time is valid");
             config.set("quorate.broker.heal.rate", "4096").expect("the rate is valid");
         }
+        config
+    }
+
+    pub(super) fn controller(&self, config: ControllerConfig) -> Controller {
         let elr = self.has_elr.then_some((ELIGIBLE_LEADER_REPLICAS, 1));
         let levels = [(METADATA_VERSION, self.metadata_version)].into_iter().chain(elr);
         let encode = |(name, level)| feature_level(name, level).expect("the name is short");

@@ -73,6 +73,7 @@ impl<W: Workload> World<'_, W> {
         let last_step = self.operator.as_ref().map_or(0, |operator| operator.since);
         let deadline = self.plan.deadline()
             + self.settling_time()
+            + self.service.as_ref().map_or(0, |service| service.clients.settling_time())
             + last_step.saturating_sub(self.plan.quiet_at);
         if let Some((since, roles, events)) = quiet.well {
             let last = self.history.roles.last().filter(|_| self.history.roles.len() != roles);

@@ -4,6 +4,8 @@ use std::mem::take;
 use std::net::Ipv4Addr;
 
 use quorate_driver::service::{RequestContext, ServiceInput, ServiceRequest};
+use quorate_rpc::server::describe_replica;
+use quorate_wire::message::DescribeReplicaResponse;
 
 use super::{Draw, Happening, World};
 use crate::clock::Micros;
@@ -68,12 +70,28 @@ impl<W: Workload> World<'_, W> {
                     self.receive(node, Inbound::Service(Box::new(input)));
                 }
                 Effect::Fault(action) => self.act(action),
+                Effect::Survey => {
+                    let views = (0..self.machines.len()).map(|node| self.view(node)).collect();
+                    self.notify_clients(ClientEvent::Views(views));
+                }
                 Effect::Count(counter) => self.counters.hit_extra(counter),
                 Effect::Note { node, text } => self.note(node, || text),
                 Effect::Violation { checker, .. } if self.plan.is_silent(checker) => {}
                 Effect::Violation { checker, what } => self.fail(checker, what),
             }
         }
+    }
+
+    /// Returns a node's response to DescribeReplica, if it would send one now.
+    fn view(&self, node: usize) -> Option<DescribeReplicaResponse> {
+        let machine = &self.machines[node];
+        if machine.paused_until > self.now {
+            return None;
+        }
+        let process = machine.process.as_ref()?;
+        let now = self.local(node, process);
+        let description = process.driver.replica().describe(now);
+        Some(describe_replica(&description, process.driver.diagnostics(now), &process.context))
     }
 
     /// Describes what the service and its clients have yet to recover in the quiet phase.

@@ -134,7 +134,8 @@ impl<W: Workload> World<'_, W> {
         }
         let has_spare =
             running.iter().any(|it| *it < Pool::size(self.plan) && !voters.contains(it));
-        if gone.is_none() && has_spare && !pool.stays_unchanged {
+        // The clients of a service expect no further fault in the quiet phase.
+        if gone.is_none() && has_spare && !pool.stays_unchanged && self.service.is_none() {
             // A majority of the latest set must be left.
             if self.facts.nodes[leader].voters() != set {
                 return Some("a voter change is not committed".to_owned());

@@ -89,12 +89,18 @@ impl Broker {
         if self.directories.len() < 2 || !self.is_serving() {
             return None;
         }
+        let directory = random.pick(&self.directories).id;
+        Some(self.fail(directory))
+    }
+
+    /// Fails this directory, unless another has failed already. Returns the failed one.
+    pub(crate) fn fail(&mut self, directory: Uuid) -> Uuid {
         self.has_failed_directory = true;
-        let failed = *self.failed_directory.get_or_insert(random.pick(&self.directories).id);
+        let failed = *self.failed_directory.get_or_insert(directory);
         for replica in self.replicas.values_mut().filter(|it| it.directory == failed) {
             (replica.is_offline, replica.leader) = (true, None);
         }
-        Some(failed)
+        failed
     }
 
     /// Changes a directory of a stopped broker. Messages are lost only when the next registration

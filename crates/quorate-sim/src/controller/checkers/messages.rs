@@ -28,10 +28,15 @@ impl Messages {
         messages.extend(new.iter().filter(|message| message.leader_epoch >= *first_epoch));
     }
 
-    /// Gives up the earlier messages, because the operator accepts that or no copy is left.
-    pub(crate) fn on_unclean_election(&mut self, key: PartitionKey, state: &Partition) {
-        let first_epoch = state.leader_epoch;
-        self.partitions.insert(key, Acknowledged { messages: Vec::new(), first_epoch });
+    /// Gives up the earlier messages, because the operator accepts that or no copy is left. Returns
+    /// them.
+    pub(crate) fn on_unclean_election(
+        &mut self,
+        key: PartitionKey,
+        state: &Partition,
+    ) -> Vec<Message> {
+        let next = Acknowledged { messages: Vec::new(), first_epoch: state.leader_epoch };
+        self.partitions.insert(key, next).unwrap_or_default().messages
     }
 
     pub(crate) fn check(

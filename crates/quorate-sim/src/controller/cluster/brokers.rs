@@ -38,16 +38,7 @@ impl Cluster {
                 let end = facts.nodes[self.random.index(facts.nodes.len())].high_watermark;
                 broker.learn(now, end, self.timeline.at(end));
             }
-            if broker.phase == Phase::Assigning && broker.assign_directories().is_none() {
-                (broker.phase, broker.next_heartbeat) = (Phase::Running, 0);
-            }
-            if broker.next_heartbeat <= now && !self.network.is_busy(Caller::Heartbeat(index)) {
-                let is_eager = matches!(broker.phase, Phase::CatchingUp | Phase::ShuttingDown);
-                let interval = if is_eager { 100 * MS } else { self.settings.heartbeat_interval };
-                broker.next_heartbeat = now + interval;
-                let request = broker.heartbeat(&self.settings, &mut self.random);
-                self.call(facts, Caller::Heartbeat(index), request);
-            }
+            self.send_heartbeat(facts, index);
             let broker = &self.brokers[index];
             if broker.is_serving() && broker.outages.writes <= now && self.random.percent(40) {
                 self.follow(index);
@@ -61,17 +52,35 @@ impl Cluster {
         }
     }
 
+    /// Sends a running broker's heartbeat or registration, if that is due.
+    pub(super) fn send_heartbeat(&mut self, facts: &Facts, index: usize) {
+        let now = self.now;
+        let broker = &mut self.brokers[index];
+        if broker.phase == Phase::Assigning && broker.assign_directories().is_none() {
+            (broker.phase, broker.next_heartbeat) = (Phase::Running, 0);
+        }
+        if broker.next_heartbeat <= now && !self.network.is_busy(Caller::Heartbeat(index)) {
+            let is_eager = matches!(broker.phase, Phase::CatchingUp | Phase::ShuttingDown);
+            let interval = if is_eager { 100 * MS } else { self.settings.heartbeat_interval };
+            broker.next_heartbeat = now + interval;
+            let request = broker.heartbeat(&self.settings, &mut self.random);
+            self.call(facts, Caller::Heartbeat(index), request);
+        }
+    }
+
     /// Sends one Fetch for each partition that a broker follows.
-    fn follow(&mut self, index: usize) {
+    pub(super) fn follow(&mut self, index: usize) {
         let now = self.now;
         let metadata = self.brokers[index].metadata.clone();
         for (key, state) in metadata.partitions.iter().filter(|(_, it)| it.leader != NO_LEADER) {
             let pair = self.brokers.get_disjoint_mut([index, broker_index(state.leader)]);
             if let Ok([follower, leader]) = pair
-                && follower.outages.replication.max(leader.outages.replication) <= now
-                && leader.outages.listener <= now
+                && follower.reaches(now, leader)
                 && let Some(replica) = follower.replicas.get_mut(key)
                 && !replica.is_offline
+                // In the middle of a delta, the replica can be ahead of the broker's metadata.
+                && replica.leader.is_none()
+                && replica.missing_bytes == 0
                 && !self.disks.as_ref().is_some_and(|it| it.is_copying(follower.id, *key))
                 && let Some(source) = leader.replicas.get_mut(key)
             {
@@ -87,15 +96,16 @@ impl Cluster {
     }
 
     /// Appends and acknowledges messages, and maintains the ISRs, where a broker believes it leads.
-    fn lead(&mut self, facts: &Facts, index: usize) {
+    pub(super) fn lead(&mut self, facts: &Facts, index: usize) {
         let broker = &mut self.brokers[index];
         let mut advanced = Vec::new();
         for (key, replica) in &mut broker.replicas {
-            if self.random.percent(25) {
+            if self.random.percent(if self.settings.has_incidents { 100 } else { 25 }) {
                 replica.produce(self.now);
             }
             if let new @ [_, ..] = replica.acknowledge() {
                 self.messages.on_acknowledged(*key, new);
+                replica.acknowledged_at = self.now;
                 advanced.push(*key);
             }
         }
@@ -106,6 +116,11 @@ impl Cluster {
             && let Some(request) = broker.alter_partition(self.now, &self.settings)
         {
             self.call(facts, Caller::AlterPartition(index), request);
+        }
+        // Such a run has too many messages to check them all at each acknowledgement. They are still
+        // checked at each truncation, and at each change of their partition.
+        if self.settings.has_incidents {
+            return;
         }
         for key in advanced {
             self.count(Extra::MessagesAcknowledged);

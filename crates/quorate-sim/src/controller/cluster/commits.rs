@@ -13,7 +13,7 @@ use crate::controller::broker::broker_index;
 use crate::controller::checkers::records::{self, Change, Election};
 use crate::controller::checkers::{lost_copies, messages, moves};
 use crate::controller::history::Condition;
-use crate::controller::model::{Model, PartitionKey};
+use crate::controller::model::{Model, NO_LEADER, PartitionKey};
 use crate::controller::plans::{PLAN, STATE};
 use crate::counters::Extra;
 use crate::facts::Facts;
@@ -27,6 +27,9 @@ impl Cluster {
         let new = &facts.committed[self.replayed..];
         self.replayed = facts.committed.len();
         for batch in new.iter().flat_map(|(entry, _)| data_batches(&entry.bytes)) {
+            if let Some(run) = &mut self.incidents {
+                run.on_batch(&batch);
+            }
             for (offset, value) in batch.records() {
                 let result = self.replay(facts.leader().unwrap_or(0), offset, value);
                 let locate = |error| format!("the record at {offset}: {error}");
@@ -48,6 +51,7 @@ impl Cluster {
         self.timeline.push(offset, &record).map_err(|error| format!("{error}: {record:?}"))?;
         let after = &Rc::clone(self.timeline.latest());
         self.on_record(&record, before, after);
+        self.with_run(|cluster, run| cluster.note_record(run, &record, before, after));
         if let Some(receivers) = &mut self.receivers {
             receivers.on_commit(self.now);
         }
@@ -149,7 +153,7 @@ impl Cluster {
                 false => lost_copies::check(key, old, new, &self.brokers),
             };
             if result.is_ok() {
-                self.messages.on_unclean_election(key, new);
+                self.give_up_messages(key, after);
             }
             self.verify(lost_copies::NAME, result);
         }
@@ -159,9 +163,9 @@ impl Cluster {
             Some(Election::LastKnownLeader) => self.count(Extra::LastKnownLeaderElection),
             Some(Election::Unclean) => {
                 self.count(Extra::UncleanElection);
-                self.messages.on_unclean_election(key, new);
+                self.give_up_messages(key, after);
             }
-            None if records::replaces_isr(old, new) => self.messages.on_unclean_election(key, new),
+            None if records::replaces_isr(old, new) => self.give_up_messages(key, after),
             None => {}
         }
         if let Some([from, _]) = before.moves.get(&key)
@@ -175,6 +179,18 @@ impl Cluster {
             Some(_) => self.count(Extra::ReassignmentCancelled),
             None => {}
         }
+    }
+
+    /// Counts the acknowledged messages that a new leader lacks, unless its election may be unclean.
+    fn give_up_messages(&mut self, key: PartitionKey, model: &Model) {
+        let state = &model.partitions[&key];
+        let messages = self.messages.on_unclean_election(key, state);
+        if state.leader == NO_LEADER || self.admin.allows_unclean_election(model, key) {
+            return;
+        }
+        let replica = self.brokers[broker_index(state.leader)].replicas.get(&key);
+        let kept = messages.iter().filter(|message| replica.is_some_and(|own| own.holds(message)));
+        self.lost_messages += messages.len() - kept.count();
     }
 
     pub(super) fn check_messages(&mut self, key: PartitionKey) {

@@ -123,7 +123,7 @@ impl Cluster {
         self.note(0, || format!("broker {} stops, clean={is_clean}", broker_id(index)));
         self.brokers[index].stop(is_clean);
         self.network.cancel_calls(index);
-        if self.settings.has_directories() {
+        if self.settings.has_directories() && !self.settings.has_incidents {
             self.maintain_directories(index);
         }
     }

@@ -34,6 +34,9 @@ pub(super) enum Caller {
     Directories(usize),
     Admin(u64),
     Operator,
+    /// The two commands of the scenario `incidents`. Their judges check the responses.
+    Doctor,
+    Command,
     Controller(usize, CallId),
 }
 
@@ -44,7 +47,7 @@ impl Caller {
             | Caller::AlterPartition(it)
             | Caller::ProducerIds(it)
             | Caller::Directories(it) => Some(it),
-            Caller::Admin(_) | Caller::Operator | Caller::Controller(..) => None,
+            _ => None,
         }
     }
 }
@@ -217,7 +220,9 @@ impl Cluster {
         let registering = self.network.registering(node);
         let (timeline, nodes) = (&self.timeline, facts.nodes.len());
         let window = Window { timeline, start, end, node_id, nodes, registering };
-        self.verify(responses::NAME, window.check(&attempt.request.body, &response));
+        if !matches!(attempt.caller, Caller::Doctor | Caller::Command) {
+            self.verify(responses::NAME, window.check(&attempt.request.body, &response));
+        }
         match &response {
             _ if response.has(code::INELIGIBLE_REPLICA) => self.count(Extra::IneligibleReplica),
             _ if !response.has(code::NONE) => {}
@@ -266,6 +271,8 @@ impl Cluster {
                 self.network.connections.insert(caller, attempt.node);
                 if let Some(broker) = caller.broker() {
                     self.on_broker_response(broker, &response);
+                } else if let Some(run) = &mut self.incidents {
+                    run.on_response(caller, response);
                 }
             }
             _ => *retry_at = self.now + RETRY_BACKOFF,
@@ -286,7 +293,7 @@ impl Cluster {
     pub(super) fn check_requests_ended(&self, nodes: &[usize]) -> Result<(), String> {
         let old = self.network.open.values().filter(|it| it.arrival + REQUEST_TIMEOUT < self.now);
         let waiting = self.network.calls.values().filter(|(it, _)| match it.caller {
-            Caller::Heartbeat(_) => false,
+            Caller::Heartbeat(_) | Caller::Doctor => false,
             Caller::Controller(node, _) => nodes.contains(&node),
             _ => true,
         });

@@ -35,7 +35,7 @@ impl Cluster {
     }
 
     /// All brokers except the absent one are active, and every partition that is due has a leader.
-    fn check_recovered(&self) -> Result<(), String> {
+    pub(super) fn check_recovered(&self) -> Result<(), String> {
         let model = self.timeline.latest();
         for (index, broker) in self.brokers.iter().enumerate() {
             let (id, phase, registration) =

@@ -1,0 +1,96 @@
+//! The time that a broker takes to apply the metadata log.
+//!
+//! One thread applies all records that have arrived as one delta, a partition after the other, and
+//! waits for each sync. The offset in the heartbeats advances only at the end of the delta.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use quorate_core::Offset;
+
+use super::Broker;
+use crate::clock::Micros;
+use crate::controller::model::{Model, PartitionKey};
+
+/// The syncs for a new leader epoch: the file `leader-epoch-checkpoint`, and its directory.
+const LEADERSHIP_SYNCS: u64 = 2;
+/// The syncs for a new replica.
+const CREATION_SYNCS: u64 = 2;
+/// The syncs for a deleted replica.
+const DELETION_SYNCS: u64 = 1;
+
+#[derive(Debug)]
+pub(super) struct Delta {
+    end: Offset,
+    target: Rc<Model>,
+    /// The partitions that remain, each with its syncs.
+    steps: VecDeque<(PartitionKey, u64)>,
+    /// The time that the first of them has had.
+    spent: Micros,
+}
+
+impl Broker {
+    /// Works on the log below `end` for the time `available`. Without a `sync_time`, the data disk
+    /// hangs, and so does any change of one of the broker's partitions.
+    pub(crate) fn apply(
+        &mut self,
+        now: Micros,
+        mut available: Micros,
+        sync_time: Option<Micros>,
+        end: Offset,
+        target: &Rc<Model>,
+    ) {
+        while self.delta.is_some() || self.metadata_end < end {
+            let mut delta = self.delta.take().unwrap_or_else(|| self.begin_delta(end, target));
+            while let Some(&(key, syncs)) = delta.steps.front() {
+                let cost = sync_time.map(|time| (syncs * time).saturating_sub(delta.spent));
+                let Some(cost) = cost.filter(|cost| *cost <= available) else {
+                    delta.spent += sync_time.map_or(0, |_| available);
+                    self.delta = Some(delta);
+                    return;
+                };
+                available -= cost;
+                delta.spent = 0;
+                delta.steps.pop_front();
+                self.update_replica(now, key, &delta.target);
+            }
+            self.learn(now, delta.end, &delta.target);
+        }
+    }
+
+    /// Whether it is in the middle of a delta.
+    pub(crate) fn is_applying(&self) -> bool {
+        self.delta.is_some()
+    }
+
+    fn begin_delta(&self, end: Offset, target: &Rc<Model>) -> Delta {
+        let mut delta = Delta { end, target: Rc::clone(target), steps: VecDeque::new(), spent: 0 };
+        if !self.is_serving() || Rc::ptr_eq(&self.metadata, target) {
+            return delta;
+        }
+        // Kafka deletes first, then takes its leaderships, and only then follows other leaders.
+        let mut followed = Vec::new();
+        for key in self.replicas.keys() {
+            if target.partitions.get(key).is_none_or(|new| !new.replicas.contains(&self.id)) {
+                delta.steps.push_back((*key, DELETION_SYNCS));
+            }
+        }
+        for (key, new) in &target.partitions {
+            let old = self.metadata.partitions.get(key);
+            if !new.replicas.contains(&self.id) || old.is_some_and(|old| old.epoch == new.epoch) {
+                continue;
+            }
+            let mut syncs = if self.replicas.contains_key(key) { 0 } else { CREATION_SYNCS };
+            if new.leader != self.id {
+                followed.push((*key, syncs));
+                continue;
+            }
+            if old.is_none_or(|old| old.leader_epoch != new.leader_epoch) {
+                syncs += LEADERSHIP_SYNCS;
+            }
+            delta.steps.push_back((*key, syncs));
+        }
+        delta.steps.extend(followed);
+        delta
+    }
+}

@@ -1,0 +1,95 @@
+//! The judge of approvals. After a stop that `can-stop` has approved, and with no further fault, no
+//! partition loses its writes beyond what the command has announced.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_offline::stopping::Impact;
+
+use super::{APPROVALS, Run};
+use crate::clock::Micros;
+use crate::controller::broker::{Phase, broker_id, broker_index};
+use crate::controller::cluster::Cluster;
+use crate::controller::model::PartitionKey;
+use crate::counters::Extra;
+
+pub(super) struct Approval {
+    broker: usize,
+    at: Micros,
+    /// The partitions that must keep their writes, each with its unwritable time that no work explains.
+    partitions: BTreeMap<PartitionKey, Micros>,
+    /// The brokers with a fault that no controller could have seen yet.
+    hidden: BTreeSet<usize>,
+    has_stopped: bool,
+    was_slow: bool,
+}
+
+impl Cluster {
+    pub(super) fn on_approval(&mut self, run: &mut Run, broker: usize, impact: &Impact) {
+        let model = self.timeline.latest();
+        let announced = impact.unavoidable.partitions.iter();
+        let announced =
+            announced.filter_map(|own| Some((model.topic_id(&own.topic)?, own.partition)));
+        let announced = BTreeSet::from_iter(announced);
+        let writable =
+            model.partitions.keys().filter(|key| !run.truth.unwritable.contains_key(key));
+        let partitions = writable.filter(|key| !announced.contains(key)).map(|key| (*key, 0));
+        let visible_since = self.now.saturating_sub(run.timers().notice());
+        let hidden = (0..self.brokers.len()).filter(|index| {
+            let is_faulty = run.faults.of_broker(*index, self.now).next().is_some();
+            is_faulty && !run.truth.brokers[*index].symptom.holds_since(visible_since)
+        });
+        run.approval = Some(Approval {
+            broker,
+            at: self.now,
+            partitions: partitions.collect(),
+            hidden: hidden.collect(),
+            has_stopped: false,
+            was_slow: false,
+        });
+    }
+
+    pub(super) fn judge_approval(&mut self, run: &mut Run) {
+        let Some(mut approval) = run.approval.take() else { return };
+        let timers = run.timers();
+        let is_down = self.brokers[approval.broker].phase == Phase::Down;
+        approval.has_stopped |= is_down;
+        let has_returned = approval.has_stopped && !is_down;
+        let has_new_fault = run.faults.latest.is_some_and(|latest| latest >= approval.at);
+        let failed_voters = run.faults.of_voters(self.now, self.now).map(|period| period.node);
+        let has_lost_quorum = BTreeSet::from_iter(failed_voters).len() > 1;
+        if has_returned || has_new_fault || has_lost_quorum {
+            return;
+        }
+        let model = self.timeline.latest().clone();
+        // A change of the active controller can delay the new leaders by a session.
+        let limit = timers.session + timers.notice();
+        for (key, unexplained) in &mut approval.partitions {
+            let Some(since) = run.truth.unwritable.get(key) else {
+                *unexplained = 0;
+                continue;
+            };
+            let mut replicas = model.partitions[key].replicas.iter().map(|id| broker_index(*id));
+            if replicas.clone().any(|index| run.hosts[index].worked_at == self.now) {
+                if self.now > since + limit && !std::mem::replace(&mut approval.was_slow, true) {
+                    self.count(Extra::SlowTakeover);
+                }
+                continue;
+            }
+            *unexplained += timers.tick;
+            if *unexplained <= limit {
+                continue;
+            }
+            if replicas.any(|index| approval.hidden.contains(&index)) {
+                return self.count(Extra::HiddenAtStop);
+            }
+            let what = format!(
+                "{} takes no writes after the approved stop of broker {}: {:?}",
+                model.partition_name(*key),
+                broker_id(approval.broker),
+                model.partitions[key]
+            );
+            return self.verify(APPROVALS, Err(what));
+        }
+        run.approval = Some(approval);
+    }
+}

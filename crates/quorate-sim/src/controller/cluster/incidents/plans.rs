@@ -1,0 +1,131 @@
+//! The operator's drains and rebalances, through the shipping planner.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_controller::Permission;
+use quorate_controller::balance::{DRAINING, Disks, Sizes, StoredPlan, config_record};
+use quorate_offline::conditions::Unfit;
+use quorate_offline::planning;
+use quorate_wire::message::{
+    DescribeBrokersResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResource,
+    IncrementalAlterableConfig,
+};
+use quorate_wire::metadata::ConfigRecord;
+
+use super::Run;
+use crate::controller::broker::{broker_id, broker_index};
+use crate::controller::cluster::Cluster;
+use crate::controller::cluster::network::Caller;
+use crate::controller::incidents::script::Task;
+use crate::controller::model::BROKER_RESOURCE;
+use crate::controller::rpc::{Body, Request};
+use crate::counters::Extra;
+use crate::facts::Facts;
+
+/// The wall clock at the start of a run.
+const START_MS: i64 = 1_700_000_000_000;
+
+impl Cluster {
+    pub(super) fn store_plan(
+        &mut self,
+        run: &mut Run,
+        facts: &Facts,
+        task: Task,
+        view: &DescribeBrokersResponse,
+    ) {
+        match self.plan(run, task, view) {
+            Ok(records) => {
+                self.count(Extra::OperatorPlan);
+                run.operator.has_disturbed = true;
+                self.alter_configs(facts, &records);
+            }
+            Err(reason) => run.timeline.add(self.now, "operator", format!("has no plan: {reason}")),
+        }
+    }
+
+    fn plan(
+        &mut self,
+        run: &Run,
+        task: Task,
+        view: &DescribeBrokersResponse,
+    ) -> Result<Vec<ConfigRecord>, String> {
+        let metadata = run.mirror.committed();
+        if StoredPlan::read(&metadata).is_some() {
+            return Err("another plan is stored".to_owned());
+        }
+        let drained =
+            if let Task::Drain { broker } = task { vec![broker_id(broker)] } else { Vec::new() };
+        let task = if drained.is_empty() {
+            planning::Task::Rebalance
+        } else {
+            planning::Task::Drain(&drained)
+        };
+        let sizes = self.read_sizes(run);
+        let mut unfit = Unfit::new(Some(view), &metadata, Permission::Receive);
+        unfit.ignore(&drained);
+        let held = [unfit.ids(), sizes.unread(&metadata)].concat();
+        let layout = task.layout_holding(&metadata, Some(run.shape.min_isr), &held);
+        let (mut layout, _) = layout.map_err(|error| error.to_string())?;
+        sizes.apply(&mut layout);
+        if !sizes.pin_unknown(&metadata, &mut layout).is_empty() && !drained.is_empty() {
+            return Err("the size of a partition is unknown".to_owned());
+        }
+        let (plan, placements) = sizes.plan(&layout).map_err(|error| error.to_string())?;
+        if plan.moves.is_empty() {
+            return Err("nothing has to move".to_owned());
+        }
+        let mut stored = StoredPlan::new(&metadata, &layout, &plan, task.kind(), self.now);
+        for (&id, placement) in &placements {
+            self.choose_directories(broker_index(id), &placement.choices);
+            stored.set_placed(id, metadata.broker(id).map(|broker| broker.epoch()), placement);
+        }
+        let mut records = Vec::from_iter(drained.iter().map(|id| draining(*id, true)));
+        records.extend(stored.store(&metadata, run.shape.move_rate, START_MS));
+        Ok(records)
+    }
+
+    /// The command reads each unfenced broker twice. The sizes are constant, so it need not wait.
+    fn read_sizes(&self, run: &Run) -> Sizes {
+        let mut sizes = Sizes::default();
+        for (&id, registration) in &self.timeline.latest().brokers {
+            if !registration.is_fenced
+                && let Some(response) = self.describe_log_dirs(run, broker_index(id))
+            {
+                let first = Disks::new(response.clone(), None);
+                let second = Disks::new(response, Some((&first, Duration::from_secs(2))));
+                sizes.0.insert(id, Arc::new(second));
+            }
+        }
+        sizes
+    }
+
+    pub(super) fn alter_configs(&mut self, facts: &Facts, records: &[ConfigRecord]) {
+        let config = |record: &ConfigRecord| IncrementalAlterableConfig {
+            name: record.name.clone(),
+            config_operation: record.value.is_none().into(),
+            value: record.value.clone(),
+            ..Default::default()
+        };
+        let groups = records.chunk_by(|first, next| first.resource_name == next.resource_name);
+        let resources = groups.map(|group| IncrementalAlterConfigsResource {
+            resource_type: group[0].resource_type,
+            resource_name: group[0].resource_name.clone(),
+            configs: group.iter().map(config).collect(),
+            ..Default::default()
+        });
+        let body =
+            IncrementalAlterConfigsRequest { resources: resources.collect(), ..Default::default() };
+        self.call(facts, Caller::Command, Request::new(1, Body::AlterConfigs(body)));
+    }
+}
+
+/// Returns the record that marks a broker as draining, or ends that.
+pub(super) fn draining(id: i32, is_draining: bool) -> ConfigRecord {
+    config_record(
+        BROKER_RESOURCE,
+        &id.to_string(),
+        DRAINING,
+        is_draining.then(|| "true".to_owned()),
+    )
+}
