@@ -52,7 +52,9 @@ pub(crate) trait Clients<M> {
     fn unsettled(&self, nodes: &[usize]) -> Option<String>;
 
     /// The time that the service needs for that, beyond the recovery of the quorum.
-    fn settling_time(&self) -> Micros;
+    fn settling_time(&self) -> Micros {
+        0
+    }
 }
 
 pub(crate) enum ClientEvent<'a> {

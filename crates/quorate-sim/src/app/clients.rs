@@ -376,7 +376,9 @@ impl<A: App> Clients<ServiceHost<Machine<Checked<A>>>> for AppClients<A> {
             ClientEvent::Response { id, frame: Some(frame), .. } => {
                 self.transmit(Timer::Response { id, frame });
             }
-            ClientEvent::Response { .. } | ClientEvent::LeaderCall { .. } => {}
+            ClientEvent::Response { .. }
+            | ClientEvent::LeaderCall { .. }
+            | ClientEvent::Views(_) => {}
         }
         std::mem::take(&mut self.effects)
     }

@@ -93,6 +93,9 @@ pub(super) struct Broker {
     pub(super) metadata_end: Offset,
     /// The records that it is working on, in a run in which that takes time.
     delta: Option<Delta>,
+    sync_time: Micros,
+    /// The time that the thread which copies from each leader needs for its last response.
+    fetcher_work: BTreeMap<i32, Micros>,
     /// The directories that AlterReplicaLogDirs has chosen for future replicas.
     pub(super) choices: BTreeMap<PartitionKey, Uuid>,
     directories: Vec<Directory>,
@@ -119,6 +122,7 @@ impl Broker {
         self.phase = Phase::Down;
         (self.metadata, self.metadata_end, self.choices) = Default::default();
         self.delta = None;
+        self.fetcher_work.clear();
         for replica in self.replicas.values_mut() {
             replica.leader = None;
         }

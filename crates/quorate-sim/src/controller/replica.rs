@@ -137,6 +137,10 @@ impl Replica {
         false
     }
 
+    pub(super) fn last_epoch(&self) -> Option<i32> {
+        self.log.last().map(|message| message.leader_epoch)
+    }
+
     pub(super) fn holds(&self, message: &Message) -> bool {
         self.log.get(message.offset) == Some(message)
     }

@@ -1,7 +1,9 @@
 //! The time that a broker takes to apply the metadata log.
 //!
 //! One thread applies all records that have arrived as one delta, a partition after the other, and
-//! waits for each sync. The offset in the heartbeats advances only at the end of the delta.
+//! waits for each sync. The offset in the heartbeats advances only at the end of the delta. One
+//! further thread for each leader copies the messages. The numbers of syncs are those that `strace`
+//! shows for these threads of a Kafka 4.4.0 broker.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -12,10 +14,10 @@ use super::Broker;
 use crate::clock::Micros;
 use crate::controller::model::{Model, PartitionKey};
 
-/// The syncs for a new leader epoch: the file `leader-epoch-checkpoint`, and its directory.
-const LEADERSHIP_SYNCS: u64 = 2;
-/// The syncs for a new replica.
-const CREATION_SYNCS: u64 = 2;
+/// The syncs for a new leader epoch: the file `leader-epoch-checkpoint`, and its directory. A leader
+/// makes them when it takes over, and a follower with the first message of the epoch. A new replica
+/// costs these threads no others, because a scheduler syncs its `partition.metadata`.
+const EPOCH_SYNCS: u64 = 2;
 /// The syncs for a deleted replica.
 const DELETION_SYNCS: u64 = 1;
 
@@ -40,6 +42,13 @@ impl Broker {
         end: Offset,
         target: &Rc<Model>,
     ) {
+        self.sync_time = sync_time.unwrap_or(0);
+        if sync_time.is_some() {
+            self.fetcher_work.retain(|_, left| {
+                *left = left.saturating_sub(available);
+                *left > 0
+            });
+        }
         while self.delta.is_some() || self.metadata_end < end {
             let mut delta = self.delta.take().unwrap_or_else(|| self.begin_delta(end, target));
             while let Some(&(key, syncs)) = delta.steps.front() {
@@ -58,9 +67,22 @@ impl Broker {
         }
     }
 
-    /// Whether it is in the middle of a delta.
-    pub(crate) fn is_applying(&self) -> bool {
-        self.delta.is_some()
+    /// Whether it is in the middle of a delta, or of a response to a Fetch request.
+    pub(crate) fn is_working(&self) -> bool {
+        self.delta.is_some() || !self.fetcher_work.is_empty()
+    }
+
+    /// Charges the thread that copies from `leader` for the first message of a leader epoch.
+    pub(crate) fn on_copied_epoch(&mut self, leader: i32) {
+        if self.sync_time > 0 {
+            *self.fetcher_work.entry(leader).or_default() += EPOCH_SYNCS * self.sync_time;
+        }
+    }
+
+    /// Returns the leaders to which it sends no Fetch request within the time `soon`.
+    pub(crate) fn neglected_leaders(&self, soon: Micros) -> Vec<i32> {
+        let busy = self.fetcher_work.iter().filter(|(_, left)| **left >= soon);
+        busy.map(|(leader, _)| *leader).collect()
     }
 
     fn begin_delta(&self, end: Offset, target: &Rc<Model>) -> Delta {
@@ -80,15 +102,12 @@ impl Broker {
             if !new.replicas.contains(&self.id) || old.is_some_and(|old| old.epoch == new.epoch) {
                 continue;
             }
-            let mut syncs = if self.replicas.contains_key(key) { 0 } else { CREATION_SYNCS };
             if new.leader != self.id {
-                followed.push((*key, syncs));
+                followed.push((*key, 0));
                 continue;
             }
-            if old.is_none_or(|old| old.leader_epoch != new.leader_epoch) {
-                syncs += LEADERSHIP_SYNCS;
-            }
-            delta.steps.push_back((*key, syncs));
+            let is_new_epoch = old.is_none_or(|old| old.leader_epoch != new.leader_epoch);
+            delta.steps.push_back((*key, if is_new_epoch { EPOCH_SYNCS } else { 0 }));
         }
         delta.steps.extend(followed);
         delta

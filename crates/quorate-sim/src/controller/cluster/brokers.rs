@@ -4,13 +4,16 @@ use quorate_wire::message::BrokerRegistrationRequest;
 
 use super::Cluster;
 use super::network::Caller;
-use crate::clock::MS;
+use crate::clock::{MS, Micros};
 use crate::controller::broker::{Outages, Phase, broker_id, broker_index};
 use crate::controller::model::NO_LEADER;
 use crate::controller::replica::Fetch;
 use crate::controller::rpc::{Response, code};
 use crate::counters::Extra;
 use crate::facts::Facts;
+
+/// A follower that has less work left than this confirms the messages within the same tick.
+const FETCH_ROUND: Micros = 250 * MS;
 
 impl Cluster {
     pub(super) fn tick_brokers(&mut self, facts: &Facts) {
@@ -72,10 +75,12 @@ impl Cluster {
     pub(super) fn follow(&mut self, index: usize) {
         let now = self.now;
         let metadata = self.brokers[index].metadata.clone();
+        let neglected = self.brokers[index].neglected_leaders(FETCH_ROUND);
         for (key, state) in metadata.partitions.iter().filter(|(_, it)| it.leader != NO_LEADER) {
             let pair = self.brokers.get_disjoint_mut([index, broker_index(state.leader)]);
             if let Ok([follower, leader]) = pair
                 && follower.reaches(now, leader)
+                && !neglected.contains(&state.leader)
                 && let Some(replica) = follower.replicas.get_mut(key)
                 && !replica.is_offline
                 // In the middle of a delta, the replica can be ahead of the broker's metadata.
@@ -87,9 +92,12 @@ impl Cluster {
                 let epoch = follower.epoch.filter(|_| self.settings.has_replica_epochs());
                 let (broker, broker_epoch) = (follower.id, epoch.unwrap_or(-1));
                 let fetch = Fetch { broker, broker_epoch, leader_epoch: state.leader_epoch };
+                let last_epoch = replica.last_epoch();
                 if replica.fetch(now, &fetch, source) {
                     self.count(Extra::MessagesTruncated);
                     self.check_messages(*key);
+                } else if replica.last_epoch() != last_epoch {
+                    follower.on_copied_epoch(state.leader);
                 }
             }
         }

@@ -117,7 +117,7 @@ impl Cluster {
             Some(run.shape.sync_time)
         };
         broker.apply(now, run.shape.timers.tick, sync_time, end, self.timeline.at(end));
-        if broker.is_applying() && sync_time.is_some() {
+        if broker.is_working() && sync_time.is_some() {
             host.worked_at = now;
         }
     }
