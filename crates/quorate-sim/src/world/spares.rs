@@ -50,6 +50,10 @@ impl<W: Workload> World<'_, W> {
     /// Checks a request that a driver makes of its own replica, before it takes effect.
     pub(super) fn check_own_change(&mut self, node: usize, request: &Request) {
         let Some(Spares { pool, last_change, .. }) = &mut self.spares else { return };
+        // A service passes this on for a client.
+        if matches!(request, Request::DescribeQuorum) {
+            return;
+        }
         *last_change = self.now;
         let leader = &self.facts.nodes[node];
         let voters = leader.voters();

@@ -45,7 +45,8 @@ impl Cluster {
             let broker = &self.brokers[index];
             if broker.is_serving() && broker.outages.writes <= now && self.random.percent(40) {
                 self.follow(index);
-                self.lead(facts, index);
+                self.lead(index);
+                self.maintain_isrs(facts, index);
                 if self.random.percent(20)
                     && let Some(request) = self.brokers[index].assign_directories()
                 {
@@ -103,8 +104,17 @@ impl Cluster {
         }
     }
 
-    /// Appends and acknowledges messages, and maintains the ISRs, where a broker believes it leads.
-    pub(super) fn lead(&mut self, facts: &Facts, index: usize) {
+    /// Proposes the changes of ISRs that are due, where a broker believes it leads.
+    pub(super) fn maintain_isrs(&mut self, facts: &Facts, index: usize) {
+        if !self.network.is_busy(Caller::AlterPartition(index))
+            && let Some(request) = self.brokers[index].alter_partition(self.now, &self.settings)
+        {
+            self.call(facts, Caller::AlterPartition(index), request);
+        }
+    }
+
+    /// Appends and acknowledges messages, where a broker believes it leads.
+    pub(super) fn lead(&mut self, index: usize) {
         let broker = &mut self.brokers[index];
         let mut advanced = Vec::new();
         for (key, replica) in &mut broker.replicas {
@@ -119,11 +129,6 @@ impl Cluster {
         }
         if self.random.percent(2) {
             broker.flush();
-        }
-        if !self.network.is_busy(Caller::AlterPartition(index))
-            && let Some(request) = broker.alter_partition(self.now, &self.settings)
-        {
-            self.call(facts, Caller::AlterPartition(index), request);
         }
         // Such a run has too many messages to check them all at each acknowledgement. They are still
         // checked at each truncation, and at each change of their partition.

@@ -54,7 +54,9 @@ impl Cluster {
             self.follow(index);
         }
         for index in working {
-            self.lead(facts, index);
+            // Kafka adds a follower at its Fetch, before the next message leaves it behind again.
+            self.maintain_isrs(facts, index);
+            self.lead(index);
             if let Some(request) = self.brokers[index].assign_directories() {
                 self.call(facts, Caller::Directories(index), request);
             }
