@@ -167,7 +167,7 @@ impl Impact {
             }
             if is_stuck || remaining.len() < min_isr.min(others) {
                 add(&mut impact.blocking);
-            } else if remaining.len() == 1 && usual.clone().count() > 1 {
+            } else if remaining.len() == 1 && min_isr <= 1 && usual.clone().count() > 1 {
                 match usual.filter(can_return).count() > 1 {
                     true => impact.single_copies += 1,
                     false => impact.lasting_single_copies += 1,

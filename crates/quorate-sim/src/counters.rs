@@ -226,6 +226,7 @@ counters! {
     VoterReported "incidents: failed voter reported";
     DiskFilled "incidents: another program fills a disk";
     FalseEvidence "accepted: running broker fenced early";
+    SlowDiskFenced "accepted: broker with a very slow disk fenced";
     FollowersFailed "accepted: leader blamed for its followers";
     HiddenAtStop "accepted: stop beside a hidden fault";
     HiddenFromVerdict "accepted: harm without a symptom";

@@ -92,7 +92,8 @@ impl<W: Workload> World<'_, W> {
     /// One addition in four loses the spare or the leader within the next few round trips.
     fn plan_interruption(&mut self, leader: usize, spare: usize) {
         let mut random = self.draw(Draw::Fault, spare, self.events);
-        if random.percent(25) {
+        // The clients of a service choose their own faults.
+        if random.percent(25) && self.service.is_none() {
             let wait = random.below(4 * self.plan.network.latency.1 + 2 * self.plan.disk.sync.1);
             self.after(wait, Happening::Interrupt { node: random.pick(&[spare, spare, leader]) });
         }

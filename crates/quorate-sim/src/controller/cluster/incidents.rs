@@ -4,6 +4,7 @@
 //! four judges use only [`Truth`], which is the simulator's own knowledge. Each harm that they accept
 //! is named in `docs/operating/automatic.md`, and has a counter.
 
+mod actions;
 mod approvals;
 mod doctor;
 mod faults;

@@ -39,6 +39,26 @@ pub(crate) enum BrokerFault {
     Unreadable,
 }
 
+impl BrokerFault {
+    /// Whether the running broker stops applying the metadata log.
+    pub(crate) fn stops_metadata(self) -> bool {
+        use BrokerFault::{HungDataDisk, HungDisks, NoMetadata};
+        matches!(self, HungDataDisk | HungDisks | NoMetadata)
+    }
+
+    /// Whether healthy followers can fail to keep up with the broker while it leads.
+    pub(crate) fn keeps_followers_away(self) -> bool {
+        use BrokerFault::{NoListener, Pause, SlowDisk};
+        self.stops_metadata() || matches!(self, NoListener | Pause | SlowDisk)
+    }
+
+    /// Whether the broker can fall behind its leaders while its heartbeats look healthy.
+    pub(crate) fn stops_fetches_unseen(self) -> bool {
+        use BrokerFault::{HungDataDisk, NoFetches, SlowDisk};
+        matches!(self, HungDataDisk | NoFetches | SlowDisk)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum VoterFault {
     Crash,

@@ -7,10 +7,9 @@ use quorate_wire::metadata::MetadataRecord;
 
 use super::Run;
 use crate::clock::{MS, Micros, SECOND};
-use crate::controller::broker::{Phase, broker_index};
 use crate::controller::cluster::Cluster;
 use crate::controller::incidents::shape::Shape;
-use crate::controller::model::{Model, NO_LEADER, Partition};
+use crate::controller::model::{Model, Partition};
 use crate::controller::plans::PLAN;
 use crate::counters::Extra;
 
@@ -95,17 +94,11 @@ impl Cluster {
                 let old = &before.partitions[&key];
                 let new = &after.partitions[&key];
                 run.timeline.on_change(old, new);
-                if old.leader != NO_LEADER && old.leader != new.leader && old.isr == new.isr {
-                    let leader = &self.brokers[broker_index(old.leader)];
-                    if leader.proposals.contains(&(key, old.epoch)) {
-                        self.count(Extra::LeaderReplaced);
-                    }
-                }
+                self.judge_change(run, key, old, new);
             }
             MetadataRecord::BrokerRegistrationChange(change) if change.fenced != 0 => {
                 let id = change.broker_id;
-                let what =
-                    if change.fenced > 0 { self.classify_fencing(run, id) } else { "unfences" };
+                let what = if change.fenced > 0 { self.judge_fencing(run, id) } else { "unfences" };
                 run.timeline.add(now, "action", format!("{what} broker {id}"));
             }
             MetadataRecord::Config(config) if config.name == PLAN => {
@@ -121,28 +114,5 @@ impl Cluster {
             _ => {}
         }
         run.truth.changed_at = now;
-    }
-
-    /// Counts a fencing that Kafka would not make, and returns words for it.
-    fn classify_fencing(&mut self, run: &Run, id: i32) -> &'static str {
-        let index = broker_index(id);
-        let broker = &self.brokers[index];
-        let truth = &run.truth.brokers[index];
-        let timers = run.timers();
-        // The session counts from the last heartbeat before the absence.
-        let has_expired =
-            truth.absent.holds_since((self.now + timers.heartbeat).saturating_sub(timers.session));
-        if has_expired || broker.phase == Phase::ShuttingDown {
-            return "fences";
-        }
-        let (counter, words) = if !broker.is_serving() {
-            (Extra::FencedEarly, "fences early the dead")
-        } else if truth.absent.has_held_after(self.now.saturating_sub(timers.heartbeat)) {
-            (Extra::FalseEvidence, "fences early the running")
-        } else {
-            (Extra::FencedAsStalled, "fences the stalled")
-        };
-        self.count(counter);
-        words
     }
 }

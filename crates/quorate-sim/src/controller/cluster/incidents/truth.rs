@@ -83,6 +83,8 @@ pub(super) struct Truth {
     pub(super) single_copy: Spell,
     /// The time at which the quorum's latest leader was elected, or now if there is none.
     pub(super) leader_since: Micros,
+    /// The last time at which a leader had long enough served to commit what it inherited.
+    pub(super) settled_at: Micros,
     pub(super) elections: usize,
     leader_epoch: Epoch,
     voters: BTreeSet<i32>,
@@ -187,6 +189,8 @@ impl Cluster {
             truth.leader_since = self.now;
             truth.elections += 1;
             run.timeline.add(self.now, "quorum", format!("controller {} is active", leader.id));
+        } else if truth.leader_since + run.shape.timers.heartbeat < self.now {
+            truth.settled_at = self.now;
         }
         let voters = BTreeSet::from_iter(facts.voters.ids().map(|id| id.0));
         if !truth.voters.is_empty() && !voters.is_subset(&truth.voters) {

@@ -12,7 +12,6 @@ use crate::checkers::ensure;
 use crate::clock::{Micros, SECOND};
 use crate::controller::broker::{broker_id, broker_index};
 use crate::controller::cluster::Cluster;
-use crate::controller::incidents::script::BrokerFault;
 use crate::controller::model::NO_LEADER;
 use crate::counters::Extra;
 use crate::machine::node_id;
@@ -50,7 +49,7 @@ impl Cluster {
 
     /// Returns the time since which harm must have lasted to be reported, if the active controller has
     /// watched for that long. `wait` is the documented delay.
-    fn due_since(&self, run: &Run, wait: Micros) -> Option<Micros> {
+    pub(super) fn due_since(&self, run: &Run, wait: Micros) -> Option<Micros> {
         let timers = run.timers();
         let since = self.now.checked_sub(wait + timers.session + timers.notice())?;
         (run.truth.leader_since <= since).then_some(since)
@@ -211,15 +210,7 @@ impl Cluster {
             FindingKind::UnstableBroker => is_unusual(own, faults_since(0)),
             FindingKind::FalseFencing => faults_since(0) > 0,
             FindingKind::IsolatedLeader | FindingKind::ReplacedLeader => {
-                // A demotion outlasts its cause, and the followers need time to catch up.
-                if faults_since(0) > 0 {
-                    return true;
-                }
-                let have_failed = self.have_followers_failed(run, index);
-                if have_failed {
-                    self.count(Extra::FollowersFailed);
-                }
-                have_failed
+                self.may_blame_leader(run, index)
             }
             _ => false,
         }
@@ -235,20 +226,11 @@ impl Cluster {
             && run.truth.leader_since < terminated_at
             && self.now < terminated_at + timers.restart()
     }
-
-    /// Whether two other brokers have both stopped fetching, while their heartbeats went on.
-    fn have_followers_failed(&self, run: &Run, leader: usize) -> bool {
-        let others = (0..self.brokers.len()).filter(|index| *index != leader);
-        let failed = others.filter(|index| {
-            let mut faults = run.faults.of_broker(*index, 0);
-            faults.any(|fault| matches!(fault, BrokerFault::HungDataDisk | BrokerFault::NoFetches))
-        });
-        failed.count() >= 2
-    }
 }
 
 /// Whether a broker has repeatedly lost its copies, and has had a fault of its own or has been slow.
 fn is_unusual(own: &BrokerTruth, faults: usize) -> bool {
     let stops = own.outages.iter().filter(|(_, is_stop)| *is_stop).count();
-    faults > 0 || own.far_behind.has_held_after(0) || stops >= REPETITIONS
+    let has_cause = faults > 0 || own.far_behind.has_held_after(0) || stops >= REPETITIONS;
+    own.outages.len() >= REPETITIONS && has_cause
 }
