@@ -12,7 +12,7 @@ const NOT_REPORTED: &str = "the leader is a Java controller or an older release,
                             checked whether the brokers apply the metadata log";
 
 /// The running brokers whose condition lacks one permission.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Unfit {
     brokers: Vec<(i32, Condition)>,
     is_checked: bool,
@@ -64,8 +64,13 @@ impl Unfit {
 
     /// Returns the brokers that their next heartbeats may show to be fit.
     pub fn undecided(&self) -> Vec<i32> {
-        let undecided = self.brokers.iter().filter(|(_, own)| !own.permits(Permission::Decide));
-        undecided.map(|(id, _)| *id).collect()
+        self.lacking(Permission::Decide)
+    }
+
+    /// Returns the brokers that lack a further permission.
+    pub fn lacking(&self, permission: Permission) -> Vec<i32> {
+        let lacking = self.brokers.iter().filter(|(_, own)| !own.permits(permission));
+        lacking.map(|(id, _)| *id).collect()
     }
 
     /// Returns one line for each broker, which ends with the `consequence`.

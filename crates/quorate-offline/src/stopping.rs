@@ -130,9 +130,18 @@ impl Impact {
                 && !stalled.contains(id)
                 && metadata.broker(*id).is_some_and(|it| it.is_active())
         };
+        let is_running_and_stops = |id: &i32| {
+            stopping.contains(id) && metadata.broker(*id).is_some_and(|broker| broker.is_active())
+        };
         for partition in metadata.partitions(None) {
             let (id, replicas, isr) = (partition.id(), partition.replicas(), partition.isr());
-            if partition.leader() == NO_LEADER || !isr.iter().any(|id| stopping.contains(id)) {
+            let leader = partition.leader();
+            // Such a leader keeps its old ISR, so no number of other copies lets a write succeed.
+            let is_stuck = stalled.contains(&leader) && !stopping.contains(&leader);
+            let is_in_sync = isr.iter().any(|id| stopping.contains(id));
+            // That old ISR can also have a replica that has since been fenced, and has returned.
+            let may_be_awaited = is_stuck && replicas.iter().any(is_running_and_stops);
+            if leader == NO_LEADER || !(is_in_sync || may_be_awaited) {
                 continue;
             }
             let topic = metadata.topic(id.topic).map_or("", |it| it.name());
@@ -148,9 +157,6 @@ impl Impact {
             let usual = others.clone().filter(|id| !partition.adding_replicas().contains(id));
             let can_return = |id: &&i32| !is_replica_lost(metadata, partition, **id);
             let others = others.filter(can_return).count();
-            // Such a leader keeps its old ISR, so no number of other copies lets a write succeed.
-            let leader = partition.leader();
-            let is_stuck = stalled.contains(&leader) && !stopping.contains(&leader);
             let add = |list: &mut Partitions| {
                 list.count += 1;
                 list.partitions.extend((list.partitions.len() < MAX_LISTED).then(|| Affected {
@@ -162,7 +168,7 @@ impl Impact {
                     stalled_leader: is_stuck.then_some(leader),
                 }));
             };
-            if others < min_isr {
+            if is_in_sync && others < min_isr {
                 add(&mut impact.unavoidable);
             }
             if is_stuck || remaining.len() < min_isr.min(others) {

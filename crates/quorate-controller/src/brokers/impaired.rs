@@ -164,10 +164,13 @@ impl Brokers {
                     && it.drops.iter().all(|(by, (at, _))| *by == leader || !is_recent(*at))
             })
         };
+        let is_excused =
+            progress.get(&leader).is_some_and(|own| own.may_have_busy_followers(turn.now()));
         // While one leader is demoted, the shrinks of others are accepted, or leaderships would circle.
         let is_at_fault = match isolated {
             Some(id) => *id == leader,
-            None => has_begun || (followers.len() >= 2 && updater.min_isr(partition) > 1),
+            None if has_begun => true,
+            None => followers.len() >= 2 && updater.min_isr(partition) > 1 && !is_excused,
         };
         is_at_fault
             && followers.iter().all(is_sound)

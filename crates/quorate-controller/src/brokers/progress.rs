@@ -18,6 +18,10 @@ const TIME_PER_CHANGE: Duration = Duration::from_millis(200);
 /// A healthy broker applies a record within this time, or at least by its next heartbeat.
 pub(super) const PROMPT: Duration = Duration::from_millis(1500);
 
+/// The time after a leader's work, in `replica.lag.time.max.ms`, in which the same work of its
+/// followers can get them dropped: two of their Fetch responses, each noticed within 1.5 times that.
+const FOLLOWERS_WORK: u32 = 3;
+
 /// The committed log at the time of a heartbeat.
 #[derive(Clone, Copy)]
 struct Target {
@@ -62,6 +66,8 @@ pub(super) struct Progress {
     unchanged_since: Option<Instant>,
     /// Since when its heartbeats have been regular, and its metadata current.
     steady_since: Instant,
+    /// Until then, its followers can be busy with the leaderships that have kept it busy.
+    followers_busy_until: Instant,
     /// Each leader's latest removal of this broker from an ISR.
     pub(super) drops: BTreeMap<i32, (Instant, PartitionId)>,
 }
@@ -94,6 +100,7 @@ impl Progress {
             allowance: Duration::ZERO,
             unchanged_since: None,
             steady_since: turn.now(),
+            followers_busy_until: Instant::default(),
             drops: BTreeMap::new(),
         }
     }
@@ -137,6 +144,13 @@ impl Progress {
             self.steady_since = now;
         }
         self.update_work(turn, request.broker_id);
+        // A follower syncs the same files as its new leader, but in a thread that no heartbeat shows.
+        // Only the leader's own delay tells whether the disks are slow enough for that to matter.
+        let replica_lag = turn.config.replica_lag;
+        let has_much_work = self.allowance >= turn.config.broker_session_timeout + replica_lag;
+        if has_much_work && self.lag() > tolerance(turn.config) {
+            self.followers_busy_until = now + FOLLOWERS_WORK * replica_lag;
+        }
     }
 
     fn update_work(&mut self, turn: &Turn<'_, '_>, broker: i32) {
@@ -197,6 +211,11 @@ impl Progress {
     /// Whether it has been current for as long as a leader waits before it drops a follower.
     pub(super) fn is_steady(&self, turn: &Turn<'_, '_>) -> bool {
         self.is_current(turn) && self.steady_since + turn.config.replica_lag <= turn.now()
+    }
+
+    /// Whether its followers may be too busy with its new leaderships to fetch.
+    pub(super) fn may_have_busy_followers(&self, now: Instant) -> bool {
+        now < self.followers_busy_until
     }
 
     /// Whether it has been current for the second half of another broker's stall. Records that have

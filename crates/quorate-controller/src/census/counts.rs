@@ -46,6 +46,8 @@ pub(crate) struct BrokerCounts {
     pub(crate) throttled_topic: Option<String>,
     /// The replicated partitions that it leads without a follower in sync.
     pub(crate) alone: PartitionCount,
+    /// Whether one of those lacks two followers or more.
+    pub(crate) lacks_two_followers: bool,
 }
 
 /// The configs of the topic that is being counted.
@@ -151,6 +153,7 @@ impl Counts {
             }
             if lacks_copy && isr.len() == 1 {
                 add(&mut own.alone);
+                own.lacks_two_followers |= replicas.len().saturating_sub(adding.len()) >= 3;
             }
         }
     }

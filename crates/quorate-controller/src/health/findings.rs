@@ -21,7 +21,7 @@ pub(super) fn alarms(judge: &Judge<'_>, counts: &Counts) -> Vec<DescribedAlarm> 
         let subject = Subject::new(judge, id, own);
         let messages = [
             (AlarmKind::StalledBroker, subject.stalled()),
-            (AlarmKind::IsolatedLeader, subject.isolated(counts)),
+            (AlarmKind::IsolatedLeader, subject.isolated()),
             (AlarmKind::ReplacedLeader, subject.replaced()),
             (AlarmKind::FailedDirectory, subject.failed_directory()),
             (AlarmKind::UnderReplicated, subject.under_replicated()),
@@ -102,14 +102,12 @@ impl<'a> Subject<'a> {
         ))
     }
 
-    fn isolated(&self, counts: &Counts) -> Option<String> {
+    fn isolated(&self) -> Option<String> {
         let id = self.id;
         if self.own.alone.count == 0 || !self.condition.permits(Permission::Blame) {
             return None;
         }
-        let accusers = counts.brokers.iter().filter(|&(&follower, own)| {
-            own.dropped_by == [id] && Subject::new(self.judge, follower, own).was_dropped_unfairly()
-        });
+        let accusers = self.judge.accusers(id).filter(|follower| self.has_seen_drop(*follower));
         // A single follower is as likely to be at fault as its leader.
         if accusers.count() < 2 {
             return None;
@@ -123,11 +121,10 @@ impl<'a> Subject<'a> {
         ))
     }
 
-    /// Whether this controller has seen the broker leave an ISR, and knows no fault that explains it.
-    fn was_dropped_unfairly(&self) -> bool {
-        let history = self.judge.incidents.history(self.id);
-        self.condition.permits(Permission::Accuse)
-            && history.is_some_and(|history| history.replicas == Replicas::Dropped)
+    /// Whether this controller has seen a follower leave an ISR while it was in service.
+    fn has_seen_drop(&self, follower: i32) -> bool {
+        let history = self.judge.incidents.history(follower);
+        history.is_some_and(|history| history.replicas == Replicas::Dropped)
     }
 
     fn failed_directory(&self) -> Option<String> {

@@ -50,6 +50,7 @@ pub(super) struct History {
     pub(super) incident: Option<Incident>,
     /// Absent if the broker is not registered.
     epoch: Option<i64>,
+    is_up: bool,
     outages: Outages,
 }
 
@@ -191,6 +192,7 @@ impl History {
             replicas: Replicas::Inherited,
             incident: None,
             epoch,
+            is_up: false,
             outages: Outages::default(),
         }
     }
@@ -207,6 +209,7 @@ impl History {
             self.incident = None;
         }
         let has_restarted = std::mem::replace(&mut self.epoch, sample.epoch) != sample.epoch;
+        let was_up = std::mem::replace(&mut self.is_up, sample.is_up);
         if sample.is_whole {
             self.replicas = Replicas::Whole(whole_since.unwrap_or(now));
             // A restart ends once the broker has caught up, because the next one may follow at once.
@@ -216,6 +219,10 @@ impl History {
 
         if whole_since.is_some() {
             self.replicas = Replicas::Dropped;
+        }
+        // A broker that stops again before it has caught up is no better than one that had.
+        let has_stopped = was_up && (has_restarted || !sample.is_up);
+        if whole_since.is_some() || has_stopped {
             self.outages.on_start(now, lag_timeout);
         }
         if has_restarted || !sample.is_up {

@@ -6,7 +6,7 @@ use quorate_metadata::{Broker, Metadata};
 use super::RETRY;
 use super::incidents::{Incidents, lag_timeout};
 use crate::ControllerConfig;
-use crate::brokers::{Brokers, Condition, Impairment, select_listed};
+use crate::brokers::{Brokers, Condition, Impairment, Permission, select_listed};
 use crate::census::Census;
 use crate::turn::Turn;
 
@@ -54,6 +54,36 @@ impl<'a> Judge<'a> {
     }
 
     pub(crate) fn condition(&self, broker: &Broker) -> Condition {
+        let own = self.by_own_evidence(broker);
+        if own.permits(Permission::Count) && self.is_alone(broker.id()) {
+            return Condition::Alone;
+        }
+        own
+    }
+
+    /// Returns the working followers that are out of sync with this leader, and with no other.
+    pub(super) fn accusers(&self, leader: i32) -> impl Iterator<Item = i32> {
+        let all = self.census.counts.iter().flat_map(|counts| &counts.brokers);
+        let dropped = all.filter(move |(_, own)| own.dropped_by == [leader]);
+        let registered = dropped.filter_map(|(id, _)| self.latest.broker(*id));
+        let working =
+            registered.filter(|broker| self.by_own_evidence(broker).permits(Permission::Accuse));
+        working.map(Broker::id)
+    }
+
+    /// Unlike the finding `isolated-leader`, this needs no history: a doubt is enough not to rely on
+    /// a broker, and a new controller must have it too.
+    fn is_alone(&self, leader: i32) -> bool {
+        let Some(own) = self.census.broker(leader).filter(|own| own.alone.count > 0) else {
+            return false;
+        };
+        // The only follower of a partition is as likely to be at fault, and may need a restart.
+        let needed = if own.lacks_two_followers { 1 } else { 2 };
+        self.accusers(leader).count() >= needed
+    }
+
+    /// Returns the condition without regard to the broker's followers.
+    fn by_own_evidence(&self, broker: &Broker) -> Condition {
         let has_replicas = self.census.broker(broker.id()).map(|counts| counts.replicas > 0);
         let in_log = Condition::in_log(broker, has_replicas);
         if broker.is_fenced() {

@@ -97,17 +97,19 @@ pub fn examine(question: &Question<'_>, evidence: Evidence<'_>) -> Examination {
     let mut unfit = Unfit::new(view, metadata, Permission::Count);
     unfit.ignore(silent);
     unfit.ignore(question.ids);
-    let impact_beside = |stalled: &[i32]| {
-        Impact::beside_stalled(metadata, question.ids, silent, stalled, question.min_isr)
+    let impact_beside = |unfit: &Unfit| {
+        let uncounted = [silent, &unfit.ids()].concat();
+        let stalled = unfit.lacking(Permission::Learn);
+        Impact::beside_stalled(metadata, question.ids, &uncounted, &stalled, question.min_isr)
     };
-    let mut stalled = unfit.ids();
-    let impact = impact_beside(&stalled);
+    let impact = impact_beside(&unfit);
     let decision = decide(question, &impact, quorum.as_ref());
 
     let mut undecided = unfit.undecided();
     if !undecided.is_empty() {
-        stalled.retain(|id| !undecided.contains(id));
-        let at_best = impact_beside(&stalled);
+        let mut decided = unfit.clone();
+        decided.ignore(&undecided);
+        let at_best = impact_beside(&decided);
         let is_better = at_best.blocking.count < impact.blocking.count
             || at_best.single_copies < impact.single_copies;
         if !is_better || decide(question, &at_best, quorum.as_ref()) != Decision::CanStop {

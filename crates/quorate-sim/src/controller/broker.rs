@@ -20,7 +20,7 @@ pub(super) use self::directories::Repair;
 use self::work::Delta;
 use super::model::{Model, PartitionKey};
 use super::replica::Replica;
-use super::rpc::{Body, Request};
+use super::rpc::{Body, Request, code};
 use super::settings::Settings;
 use crate::clock::Micros;
 use crate::machine::CLUSTER;
@@ -80,6 +80,8 @@ pub(super) struct Broker {
     pub(super) replicas: BTreeMap<PartitionKey, Replica>,
     pub(super) outages: Outages,
     pub(super) next_heartbeat: Micros,
+    /// The time of the last successful response to a heartbeat.
+    pub(super) renewed_at: Micros,
     /// Whether a power cut has yet to take its unflushed messages.
     pub(super) has_lost_power: bool,
     /// The epoch that each incarnation found in the clean shutdown markers.
@@ -272,6 +274,7 @@ impl Broker {
         response: &BrokerHeartbeatResponse,
         random: &mut Random,
     ) {
+        self.renewed_at = now;
         if self.phase == Phase::CatchingUp && response.is_caught_up {
             // Kafka does not wait, so AssignReplicasToDirs races with the unfencing.
             self.phase = random.pick(&[Phase::Assigning, Phase::Running, Phase::Running]);
@@ -285,10 +288,11 @@ impl Broker {
         let (broker_id, broker_epoch) = (self.id, self.epoch?);
         let version = if settings.has_replica_epochs() { 3 } else { 2 };
         let oldest = settings.last_isr_check(now, self.id).saturating_sub(settings.replica_lag);
+        let known = Rc::clone(self.known_metadata());
         let mut topics: BTreeMap<Uuid, Vec<_>> = BTreeMap::new();
         for ((topic, index), replica) in &mut self.replicas {
             if let Some(leader) = &mut replica.leader
-                && let Some(mut change) = leader.propose_isr(oldest, &self.metadata, broker_epoch)
+                && let Some(mut change) = leader.propose_isr(oldest, &known, broker_epoch)
             {
                 change.partition_index = *index;
                 self.proposals.insert(((*topic, *index), change.partition_epoch));
@@ -312,12 +316,15 @@ impl Broker {
         Some(Request::new(version, Body::AlterPartition(body)))
     }
 
-    pub(super) fn on_altered(&mut self, response: &AlterPartitionResponse) {
+    pub(super) fn on_altered(&mut self, response: &AlterPartitionResponse, settings: &Settings) {
         for topic in &response.topics {
             for partition in &topic.partitions {
                 let replica = self.replicas.get_mut(&(topic.topic_id, partition.partition_index));
                 if let Some(leader) = replica.and_then(|replica| replica.leader.as_mut()) {
                     leader.on_altered(partition);
+                    if settings.has_incidents && partition.error_code == code::INELIGIBLE_REPLICA {
+                        leader.withdraw_proposal();
+                    }
                 }
             }
         }

@@ -191,6 +191,11 @@ impl Leader {
         }
     }
 
+    /// Stops waiting for a rejected replica, as Kafka does. The network must deliver no late copies.
+    pub(super) fn withdraw_proposal(&mut self) {
+        self.proposed.clear();
+    }
+
     fn set_isr(&mut self, partition_epoch: i32, isr: &[i32]) {
         if partition_epoch > self.partition_epoch {
             self.partition_epoch = partition_epoch;

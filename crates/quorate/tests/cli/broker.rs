@@ -281,7 +281,7 @@ fn stall(cluster: &ProcessCluster, id: i32, broker: &mut FakeBroker) -> Task {
 fn a_stalled_broker_is_no_copy_and_no_receiver_but_can_stop() {
     let dir = tempfile::tempdir().unwrap();
     let (cluster, [mut first, _second]) = one_voter(&dir, "replica.lag.time.max.ms=6000");
-    let _third = FakeBroker::start(&cluster, 13).unwrap();
+    let mut third = FakeBroker::start(&cluster, 13).unwrap();
     let _fetchers = [11, 12, 13].map(|id| fetch_as(&cluster, id));
     let _stall = stall(&cluster, 11, &mut first);
     wait_until("the stall", || object(&cluster, "list")["brokers"][0]["condition"] == "stalled");
@@ -300,6 +300,11 @@ fn a_stalled_broker_is_no_copy_and_no_receiver_but_can_stop() {
     let blocking = &report["blocking"];
     assert_eq!((&report["canStop"], &blocking["count"]), (&json!(false), &json!(1)));
     assert_eq!(blocking["partitions"][0]["stalledLeader"], 11);
+    // That leader does not learn of a fencing either, so its own ISR still has broker 13.
+    third.leave(false).unwrap();
+    assert_eq!(can_stop(&cluster, "13").0, json!([0, 0, 0]));
+    third.join().unwrap();
+    assert_eq!(can_stop(&cluster, "13").0, json!([1, 1, 0]));
     let _receiver = FakeBroker::start(&cluster, 14).unwrap();
     let plan = object(&cluster, "drain 13 --dry-run");
     assert_eq!(plan["brokers"][0]["state"], "held", "{plan}");

@@ -342,3 +342,32 @@ fn a_refused_internal_topic_is_logged_once_a_minute() {
     let log = crate::logs::take();
     assert!(log.lines().count() == 1 && log.contains("offsets.topic.replication.factor"), "{log}");
 }
+
+#[test]
+fn a_leader_that_is_alone_gets_no_further_partition_also_after_a_failover() {
+    let cluster = &mut with_no_ops(|_| {});
+    cluster.create(2, [[1, 2, 3], [2, 3, 4]].map(|ids| partition(&ids, &ids)).into());
+    cluster.pass(3, &ALL);
+    assert_eq!(cluster.alter(1, &[2]).isr, [2]);
+    cluster.failover();
+    cluster.pass(3, &ALL);
+    assert_eq!(conditions(cluster), ["fit", "alone", "fit", "fit"]);
+    assert_eq!(findings(cluster), NONE, "this controller has not seen the drops");
+    cluster.fence(1);
+    assert_eq!(cluster.show(0), "leader 3 isr [2, 3]");
+    cluster.alter(1, &[2, 3]);
+    cluster.pass(2, &[2, 3, 4]);
+    assert_eq!(conditions(cluster)[1], "fit");
+}
+
+#[test]
+fn one_working_follower_casts_doubt_on_a_leader_only_if_another_is_missing_too() {
+    for (replicas, expected) in [(&[1, 2][..], "fit"), (&[1, 2, 3], "alone")] {
+        let cluster = &mut with_no_ops(|_| {});
+        cluster.create(1, vec![partition(replicas, replicas)]);
+        cluster.fence(3);
+        cluster.alter(0, &[1]);
+        cluster.pass(3, &[1, 2, 4]);
+        assert_eq!(conditions(cluster)[0], expected);
+    }
+}

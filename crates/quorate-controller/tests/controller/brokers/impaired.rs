@@ -219,6 +219,23 @@ fn a_shrink_is_accepted_if_the_followers_may_be_at_fault() {
     }
 }
 
+/// Followers need as long for a new leader's epochs as that has needed itself.
+#[test]
+fn a_shrink_is_accepted_soon_after_the_leader_has_long_been_busy() {
+    for (partitions, busy, rested, is_replaced) in
+        [(200, 20, 85, false), (200, 20, 95, true), (200, 5, 35, true), (100, 20, 35, true)]
+    {
+        let cluster = &mut cluster(true);
+        let pass = stall(cluster, &[1]);
+        let replicas = Vec::from_iter((0..partitions).map(|index| (index, &[1, 2, 3][..])));
+        create(cluster, assigned("new", &replicas));
+        pass(cluster, busy);
+        cluster.pass(rested, &ALL);
+        let response = cluster.alter(0, &[1]);
+        assert_eq!(response.error_code == NEW_LEADER_ELECTED, is_replaced, "{busy} {rested}");
+    }
+}
+
 #[test]
 fn a_leader_is_blamed_only_if_it_alone_has_dropped_its_followers() {
     let cluster = &mut cluster(false);

@@ -72,6 +72,19 @@ fn a_loop_of_orderly_restarts_is_reported_while_the_broker_is_down_and_up() {
 }
 
 #[test]
+fn restarts_count_although_the_broker_never_catches_up() {
+    let cluster = &mut cluster();
+    for round in 1..=3 {
+        shut_down(cluster, 3);
+        cluster.pass(50, &without(&[3]));
+        let expected = if round == 3 { &["unstable-broker 3"][..] } else { &[] };
+        assert_eq!(findings(cluster), expected, "{round}");
+        cluster.start(3, true);
+        cluster.pass(20, &ALL);
+    }
+}
+
+#[test]
 fn two_brokers_that_keep_crashing_are_both_named() {
     let cluster = &mut cluster();
     (0..3).for_each(|_| crash(cluster, &[1, 3]));

@@ -67,6 +67,11 @@ impl Broker {
         }
     }
 
+    /// Returns its cache of the metadata, which Kafka updates before any partition.
+    pub(super) fn known_metadata(&self) -> &Rc<Model> {
+        self.delta.as_ref().map_or(&self.metadata, |delta| &delta.target)
+    }
+
     /// Whether it is in the middle of a delta, or of a response to a Fetch request.
     pub(crate) fn is_working(&self) -> bool {
         self.delta.is_some() || !self.fetcher_work.is_empty()

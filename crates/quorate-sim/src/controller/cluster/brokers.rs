@@ -178,7 +178,7 @@ impl Cluster {
             Response::AlterPartition(it)
                 if broker.metadata_end >= self.timeline.latest().min_isr_end =>
             {
-                broker.on_altered(it);
+                broker.on_altered(it, &self.settings);
             }
             _ => {}
         }

@@ -18,9 +18,9 @@ impl Cluster {
         let timers = run.timers();
         // A new controller can commit a record that its predecessor wrote before the election.
         let decided_at = run.truth.settled_at.saturating_sub(timers.heartbeat);
-        // The session counts from the last heartbeat before the absence.
-        let absent_since = (self.now + timers.heartbeat).saturating_sub(timers.session);
-        if truth.absent.holds_since(absent_since) || broker.phase == Phase::ShuttingDown {
+        // The session began a moment before its broker got the response.
+        let has_expired = broker.renewed_at + timers.session <= self.now + timers.tick;
+        if has_expired || broker.phase == Phase::ShuttingDown {
             return "fences";
         }
         if !broker.is_serving() {

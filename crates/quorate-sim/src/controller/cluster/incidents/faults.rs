@@ -89,6 +89,12 @@ impl Cluster {
     }
 
     fn break_voter(&mut self, run: &mut Run, period: Period, action: Action) {
+        // A second fault of a node could end the first, and the judges would expect the wrong one.
+        let is_same_node = |other: &Period| other.node == period.node;
+        if run.faults.of_voters(period.from, period.until).any(is_same_node) {
+            let text = format!("controller {} has a fault already", period.node + 1);
+            return run.timeline.add(self.now, "fault", text);
+        }
         run.faults.voters.push(period);
         // The delay lets a fault also hit between two steps of what this tick has started.
         let delay = period.from - self.now + self.random.below(20 * MS);

@@ -40,7 +40,10 @@ impl Cluster {
                 run.operator.has_disturbed = true;
                 self.alter_configs(facts, &records);
             }
-            Err(reason) => run.timeline.add(self.now, "operator", format!("has no plan: {reason}")),
+            Err(reason) => {
+                let cause = reason.lines().next().unwrap_or_default();
+                run.timeline.add(self.now, "operator", format!("has no plan: {cause}"));
+            }
         }
     }
 

@@ -56,12 +56,13 @@ pub(super) struct BrokerTruth {
     /// Its heartbeats or the metadata log show that something is wrong with it.
     pub(super) symptom: Spell,
     pub(super) has_replicas: bool,
-    /// The times at which it stopped being in all its ISRs, and whether its process had stopped.
+    /// The times at which it lost copies, and whether it had stopped or was cut off.
     pub(super) outages: Vec<(Micros, bool)>,
     /// The time of its last stop, and of its last SIGTERM.
     pub(super) stopped_at: Option<Micros>,
     pub(super) terminated_at: Option<Micros>,
     metadata_end: Offset,
+    is_active: bool,
 }
 
 impl BrokerTruth {
@@ -167,7 +168,9 @@ impl Cluster {
             own.far_behind.update(now, own.behind.holds_since(now.saturating_sub(timers.session)));
             own.stuck.update(now, is_running && is_behind && !has_advanced);
             own.failed_directory.update(now, has_failed_directory);
-            if copies.lacks_any && own.missing.since.is_none() {
+            let was_active = std::mem::replace(&mut own.is_active, model.is_active(broker.id));
+            let has_left_again = was_active && !own.is_active;
+            if copies.lacks_any && (own.missing.since.is_none() || has_left_again) {
                 own.outages.push((now, !is_running));
             }
             own.missing.update(now, copies.lacks_any);
