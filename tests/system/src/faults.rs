@@ -335,7 +335,7 @@ pub fn partition<C: Cluster>(left: &[C::Id], right: &[C::Id], how: Cut) -> Resul
     cut(&[[left, right], [right, left]], how)
 }
 
-/// Cuts all links from each group of senders to its receivers. Only one cut can be active.
+/// Cuts all links from each group of senders to its receivers. The end of one cut ends all.
 pub(crate) fn cut<C: Cluster>(directions: &[[&[C::Id]; 2]], how: Cut) -> Result<Active<C>> {
     let (mut links, mut details) = (Vec::new(), Vec::new());
     for [senders, receivers] in directions {

@@ -193,7 +193,8 @@ fn remove_faults(enter: impl Fn() -> Command) -> Result<u64> {
     let listed: Value = serde_json::from_str(&listed)?;
     let objects = listed["nftables"].as_array().into_iter().flatten();
     let terms = objects.filter_map(|object| object["rule"]["expr"].as_array()).flatten();
-    stdout_of(enter().args(["nft", "delete", "table", "faults"]))?;
+    // The table is missing if the end of another cut has already removed it.
+    stdout_of(enter().args(["nft", "add table faults; delete table faults"]))?;
     Ok(terms.filter_map(|term| term["counter"]["packets"].as_u64()).sum())
 }
 
