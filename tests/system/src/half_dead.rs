@@ -2,9 +2,11 @@
 //!
 //! `table` checks that every fault that clients or ISRs show is reported. `failover` checks that
 //! the controller fails over from an impaired broker, and from no healthy one. `stops` stops a
-//! broker while another one is stalled, or will be busy.
+//! broker while another one is stalled, or will be busy. `pairs` draws two overlapping faults from
+//! the table, and judges what `doctor` and `can-stop` say.
 
 mod failover;
+mod pairs;
 mod site;
 mod stops;
 mod table;
@@ -32,6 +34,7 @@ pub(crate) const CASES: &[Confined] = &[
     ("busy-broker", stops::busy_under_quorate),
     ("busy-broker-java", stops::busy_under_java),
     ("no-false-alarm", failover::no_false_alarm),
+    (pairs::NAME, pairs::run),
 ];
 
 /// Flags of `cargo xtask half-dead`.
@@ -40,13 +43,23 @@ pub(crate) struct Options {
     /// Run only these cases.
     #[arg(value_parser = CASES.iter().map(|(name, _)| *name).collect::<Vec<_>>())]
     cases: Vec<String>,
+    /// The first seed of `pairs`. Process timing is not reproducible.
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    seed: u64,
+    /// The number of seeds that `pairs` runs.
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
+    count: u64,
 }
 
 pub(crate) fn cases(options: &Options) -> Vec<Case> {
     let is_selected =
         |name: &&str| options.cases.is_empty() || options.cases.iter().any(|case| case == name);
     let cases = CASES.iter().map(|(name, _)| *name).filter(is_selected).map(|name| {
+        let seeds = options.seed..options.seed.saturating_add(options.count);
         Case::with_kafka(&format!("half-dead::{name}"), KAFKA, move |stage, _| {
+            if name == pairs::NAME {
+                return pairs::run_seeds(stage, seeds.clone());
+            }
             confine::run(name, stage, Users::OnlyRoot).map(|()| "every step passed".to_owned())
         })
     });

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use quorate_admin::block_on;
+use quorate_admin::{BlockingConnection, Endpoint, block_on};
 use quorate_testkit::{End, NodeSpec, Process, Release, TIMEOUT, run, wait_for};
 use serde_json::{Value, json};
 
@@ -25,7 +25,7 @@ use crate::network::{self, RAFT_PORT};
 pub(super) const BROKERS: [i32; 3] = [11, 12, 13];
 const HTTP_PORT: u16 = 9404;
 /// Writes count as failing after this time without an acknowledgement.
-const MAX_WAIT: Duration = Duration::from_secs(5);
+pub(super) const MAX_WAIT: Duration = Duration::from_secs(5);
 /// The alerts about the present state. The others look at the last minutes.
 const ALERTS: &str = r#"ALERTS{alertname=~"Quorate(Finding|ImpairedBroker|Alarm|FencedBrokers)"}"#;
 
@@ -126,14 +126,19 @@ impl Site {
         command
     }
 
-    /// Returns the partitions as a client gets them from broker 12, which no fault hits.
-    fn partitions(&self) -> Result<Option<Vec<Value>>> {
+    /// Returns the topics as a client gets them from a broker, if that responds.
+    pub(super) fn topics(&self, broker: i32) -> Result<Option<Vec<Value>>> {
         let mut kcat = Command::new("kcat");
-        kcat.args(["-L", "-J", "-m", "3", "-b", &self.cluster.node(BROKERS[1])?.endpoint()]);
+        kcat.args(["-L", "-J", "-m", "3", "-b", &self.cluster.node(broker)?.endpoint()]);
         let listed: Value =
             serde_json::from_slice(&run(&mut kcat, TIMEOUT)?.stdout).unwrap_or_default();
+        Ok(listed["topics"].as_array().cloned())
+    }
+
+    /// Returns the partitions from broker 12, which must have no fault.
+    fn partitions(&self) -> Result<Option<Vec<Value>>> {
         let own = |topic: &Value| topic["partitions"].as_array().cloned().unwrap_or_default();
-        Ok(listed["topics"].as_array().map(|topics| topics.iter().flat_map(own).collect()))
+        Ok(self.topics(BROKERS[1])?.map(|topics| topics.iter().flat_map(own).collect()))
     }
 
     /// Returns what is wrong, from Kafka's APIs alone.
@@ -155,10 +160,16 @@ impl Site {
         Ok(symptoms.into_iter().find_map(|(applies, symptom)| applies.then_some(symptom)))
     }
 
-    pub(super) fn report(&mut self) -> Result<Report> {
+    /// Returns the exit code and the output of `doctor`.
+    pub(super) fn doctor(&self) -> Result<(Option<i32>, Value)> {
         let output = run(&mut self.quorate("doctor --json --timeout=0"), TIMEOUT)?;
-        let doctor: Value =
+        let doctor =
             serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))?;
+        Ok((output.status.code(), doctor))
+    }
+
+    pub(super) fn report(&mut self) -> Result<Report> {
+        let (exit_code, doctor) = self.doctor()?;
         let findings = doctor["findings"].as_array().context("no findings")?.iter();
         let findings = findings
             .filter_map(|it| Some((it["kind"].as_str()?.to_owned(), it["nodeId"].as_i64()?)));
@@ -167,7 +178,7 @@ impl Site {
             let (_, body) = get(&format!("http://{leader}:{HTTP_PORT}/status")).ok()?;
             Some(serde_json::from_str::<Value>(&body).ok()?["verdict"].as_str()?.to_owned())
         };
-        let (exit_code, alerts) = (output.status.code(), self.prometheus.values(ALERTS)?.len());
+        let alerts = self.prometheus.values(ALERTS)?.len();
         Ok(Report { exit_code, findings: findings.collect(), verdict: verdict(), alerts })
     }
 
@@ -225,7 +236,12 @@ impl Cluster for Site {
         ids.iter().try_for_each(|&id| self.cluster.start(id))
     }
 
+    /// Other nodes may have exited, because of a fault of their own.
     fn wait_until_serving(&mut self, id: i32) -> Result<()> {
-        self.cluster.wait_for_broker(id)
+        let endpoint = Endpoint::new(&network::ip(id.try_into()?).to_string(), RAFT_PORT);
+        wait_for(&format!("node {id} to respond"), TIMEOUT, || {
+            self.cluster.process(id)?.check()?;
+            Ok(BlockingConnection::open(&endpoint, Duration::from_secs(2)).ok().map(drop))
+        })
     }
 }

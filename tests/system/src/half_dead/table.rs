@@ -18,9 +18,9 @@ const STEADY: Duration = Duration::from_secs(6);
 /// The time without a symptom after which a fault counts as harmless.
 const QUIET: Duration = Duration::from_secs(15);
 
-const SHORT_TIMEOUTS: &str = "replica.lag.time.max.ms=5000\nreplica.socket.timeout.ms=5000\n\
-    broker.heartbeat.interval.ms=500\nbroker.session.timeout.ms=5000\n";
-const CLIENT: [&str; 4] = [
+pub(super) const SHORT_TIMEOUTS: &str = "replica.lag.time.max.ms=5000\n\
+    replica.socket.timeout.ms=5000\nbroker.heartbeat.interval.ms=500\nbroker.session.timeout.ms=5000\n";
+pub(super) const CLIENT: [&str; 4] = [
     "request.timeout.ms=3000",
     "socket.timeout.ms=4000",
     "socket.connection.setup.timeout.ms=2000",
@@ -37,8 +37,10 @@ pub(super) enum Victim {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Row {
+pub(super) enum Row {
     Kill,
+    /// SIGTERM. A broker then has ten minutes to return, so `column` leaves this row out.
+    Terminate,
     Pause,
     CrashLoop,
     Disk(Disk),
@@ -67,7 +69,14 @@ fn check(stage: &Stage, brokers: &[i32], cells: &[(Victim, Row)]) -> Result<()> 
     let faults = &mut Injector::new("half-dead", &mut site, Random::new(0));
     cells.iter().try_for_each(|&(victim, row)| {
         stage.step(&format!("{victim:?}, {row:?}"), || {
-            let (id, active) = begin(faults, victim, row)?;
+            let leader = faults.cluster.cluster.wait_for_leader(0)?.leader;
+            let id = match victim {
+                Victim::LeadingVoter => leader,
+                Victim::FollowingVoter => leader % 3 + 1,
+                Victim::LeadingBroker => BROKERS[0],
+                Victim::FollowingBroker => BROKERS[2],
+            };
+            let active = begin(faults, id, victim, row)?;
             // The quorum elects another leader, and nobody connects to a follower.
             let may_be_harmless = (victim, row) == (Victim::LeadingVoter, Row::OneWayLink)
                 || (victim != Victim::LeadingBroker && row == Row::WrongAddress);
@@ -78,19 +87,25 @@ fn check(stage: &Stage, brokers: &[i32], cells: &[(Victim, Row)]) -> Result<()> 
     })
 }
 
-fn begin(faults: &mut Injector<'_, Site>, victim: Victim, row: Row) -> Result<(i32, Active<Site>)> {
+/// Begins a fault of node `id`, whose role is `victim`.
+pub(super) fn begin(
+    faults: &mut Injector<'_, Site>,
+    id: i32,
+    victim: Victim,
+    row: Row,
+) -> Result<Active<Site>> {
     let site = &mut *faults.cluster;
-    let leader = site.cluster.wait_for_leader(0)?.leader;
-    let (id, leads, group, listener) = match victim {
-        Victim::LeadingVoter => (leader, true, [1, 2, 3], "CONTROLLER"),
-        Victim::FollowingVoter => (leader % 3 + 1, false, [1, 2, 3], "CONTROLLER"),
-        Victim::LeadingBroker => (BROKERS[0], true, BROKERS, "PLAINTEXT"),
-        Victim::FollowingBroker => (BROKERS[2], false, BROKERS, "PLAINTEXT"),
+    let (leads, group, listener) = match victim {
+        Victim::LeadingVoter => (true, [1, 2, 3], "CONTROLLER"),
+        Victim::FollowingVoter => (false, [1, 2, 3], "CONTROLLER"),
+        Victim::LeadingBroker => (true, BROKERS, "PLAINTEXT"),
+        Victim::FollowingBroker => (false, BROKERS, "PLAINTEXT"),
     };
     let peers = Vec::from_iter(group.into_iter().filter(|it| *it != id));
     site.spares_first_disk = row == Row::Disk(Disk::Failed);
     let active = match row {
         Row::Kill => faults.begin(Fault::Kill, &[id])?,
+        Row::Terminate => faults.begin(Fault::Shutdown, &[id])?,
         Row::Pause => faults.begin(Fault::Pause, &[id])?,
         Row::CrashLoop => faults.begin(Fault::CrashLoop, &[id])?,
         Row::Disk(how) => faults.begin(Fault::Disk(how), &[id])?,
@@ -113,7 +128,7 @@ fn begin(faults: &mut Injector<'_, Site>, victim: Victim, row: Row) -> Result<(i
             })
         }
     };
-    Ok((id, active))
+    Ok(active)
 }
 
 /// Samples until a symptom has been seen, and the reports have kept naming the node.

@@ -76,6 +76,10 @@ impl Writer {
         Ok(Writer { topic: topic.to_owned(), state, sender })
     }
 
+    pub(super) fn topic(&self) -> &str {
+        &self.topic
+    }
+
     /// The time since the last acknowledgement.
     pub(super) fn wait(&self) -> Duration {
         lock(&self.state).acknowledged_at.elapsed()
