@@ -19,7 +19,7 @@ mod state;
 mod waits;
 mod workload;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ use quorate_core::{Instant, Offset, RateLimit};
 use quorate_driver::service::Ticket;
 use quorate_metadata::{Broker, Metadata};
 use quorate_wire::metadata::{BrokerRegistrationChangeRecord, MetadataRecord};
-use tracing::error;
+use tracing::{error, info};
 
 pub use self::condition::{Condition, Permission, format_registered};
 pub(crate) use self::condition::{conditions_in_log, select_listed};
@@ -252,9 +252,19 @@ impl Brokers {
         // An inactive broker is no candidate anyway, and must not be passed over once it returns.
         let heard = self.impairments.progress.keys().filter_map(|id| turn.latest().broker(*id));
         let active = heard.filter(|broker| self.is_active(broker));
-        let passed_over =
-            active.filter(|broker| !judge.condition(broker).permits(Permission::Lead));
-        self.removals.passed_over = passed_over.map(Broker::id).collect();
+        let mut passed_over = BTreeSet::new();
+        for broker in active {
+            let condition = judge.condition(broker);
+            if condition.permits(Permission::Lead) {
+                continue;
+            }
+            passed_over.insert(broker.id());
+            if !self.removals.passed_over.contains(&broker.id()) {
+                let condition = condition.name();
+                info!(broker = broker.id(), condition, "elections pass over a broker");
+            }
+        }
+        self.removals.passed_over = passed_over;
     }
 
     fn end_session(&mut self, broker: i32) {

@@ -152,6 +152,9 @@ const FAULTS: &[(Victim, u64)] = &[
     (Victim::ClientFile, 6),
 ];
 
+/// The percentage of faults after whose end the active controller changes.
+const FAILOVERS_IN_RECOVERY: u64 = 35;
+
 /// The kind of an entry of the plan. It is the remainder of the entry's number.
 #[derive(Clone, Copy)]
 enum Entry {
@@ -209,16 +212,17 @@ pub(crate) fn events(plan: &Plan, shape: &Shape) -> Vec<(Micros, Event)> {
         let random = &mut Random::new(pick);
         match ENTRIES[(pick % ENTRIES.len() as u64) as usize] {
             Entry::Fault => events.extend(draw_fault(at, plan, shape, random)),
-            Entry::Failover => {
-                let kind = random.pick(&[Failover::Resign, Failover::Crash, Failover::Roll]);
-                events.push((at, Event::Failover(kind)));
-            }
+            Entry::Failover => events.push((at, Event::Failover(draw_failover(random)))),
             Entry::Task => events.push((at, Event::Task(draw_task(shape, random)))),
         }
     }
     events.retain(|(at, _)| *at < plan.quiet_at);
     events.sort_by_key(|(at, _)| *at);
     events
+}
+
+fn draw_failover(random: &mut Random) -> Failover {
+    random.pick(&[Failover::Resign, Failover::Crash, Failover::Roll])
 }
 
 fn draw_task(shape: &Shape, random: &mut Random) -> Task {
@@ -269,8 +273,16 @@ fn draw_fault(at: Micros, plan: &Plan, shape: &Shape, random: &mut Random) -> Ve
     let loops = matches!(victim, Victim::LoopingBroker(_) | Victim::LoopingVoter);
     let index = random.index(shape.brokers);
     let node = random.index(plan.voters);
+    let periods = draw_periods(at, plan.quiet_at, shape.timers.lag, loops, random);
     let mut events = Vec::new();
-    for (from, until) in draw_periods(at, plan.quiet_at, shape.timers.lag, loops, random) {
+    // The recovery from a fault is short, so the other changes of the controller rarely hit it.
+    if let Some((_, until)) = periods.first()
+        && random.percent(FAILOVERS_IN_RECOVERY)
+    {
+        let delay = random.within(SECOND, shape.timers.lag);
+        events.push((until + delay, Event::Failover(draw_failover(random))));
+    }
+    for (from, until) in periods {
         let mut add = |event| events.push((from, event));
         match victim {
             Victim::Broker(fault) | Victim::LoopingBroker(fault) => {

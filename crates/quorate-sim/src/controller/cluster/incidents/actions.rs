@@ -59,7 +59,8 @@ impl Cluster {
                 ensure(!is_stalled, || format!("a move to the stalled {id} starts")),
             );
         }
-        if old.leader == NO_LEADER || old.leader == new.leader || old.isr != new.isr {
+        let is_online = old.leader != NO_LEADER && new.leader != NO_LEADER;
+        if !is_online || old.leader == new.leader || old.isr != new.isr {
             return;
         }
         let leader = broker_index(old.leader);

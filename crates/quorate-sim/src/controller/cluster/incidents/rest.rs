@@ -26,7 +26,7 @@ impl Cluster {
         self.follow_advice(run, facts);
         run.unrest = self.check_rest(run).err();
         if self.now > self.quiet_at + timers.longest_rest() {
-            self.verify(REST, run.unrest.clone().map_or(Ok(()), Err));
+            self.verify(REST, run.unrest.take().map_or(Ok(()), Err));
         }
     }
 

@@ -127,7 +127,8 @@ impl Cluster {
                 replica.missing_bytes = 0;
                 continue;
             }
-            if !can_copy && !run.truth.unwritable.contains_key(key) {
+            // Producers with `acks=1` also write below the minimum ISR.
+            if !can_copy && state.leader != NO_LEADER {
                 replica.missing_bytes += size * timers.tick / (RETENTION * timers.lag);
             }
             replica.missing_bytes = replica.missing_bytes.clamp(size - replica.stored_bytes, size);

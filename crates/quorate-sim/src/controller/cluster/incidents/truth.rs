@@ -169,8 +169,9 @@ impl Cluster {
             own.stuck.update(now, is_running && is_behind && !has_advanced);
             own.failed_directory.update(now, has_failed_directory);
             let was_active = std::mem::replace(&mut own.is_active, model.is_active(broker.id));
-            let has_left_again = was_active && !own.is_active;
-            if copies.lacks_any && (own.missing.since.is_none() || has_left_again) {
+            let has_left = was_active && !own.is_active && copies.has_any;
+            let is_dropped = own.is_active && copies.lacks_any && own.missing.since.is_none();
+            if has_left || is_dropped {
                 own.outages.push((now, !is_running));
             }
             own.missing.update(now, copies.lacks_any);
