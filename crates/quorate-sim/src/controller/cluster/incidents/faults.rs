@@ -26,6 +26,7 @@ pub(super) struct Faults {
     brokers: Vec<(Period, BrokerFault)>,
     /// These include the restarts of controllers.
     voters: Vec<Period>,
+    isolation_until: Micros,
     pub(super) wrong_password_until: Micros,
     /// The start of the latest fault.
     pub(super) latest: Option<Micros>,
@@ -63,7 +64,12 @@ impl Cluster {
         let now = self.now;
         match event {
             Event::Broker { index, fault, until } => self.break_broker(run, index, fault, until),
-            Event::Voter { node, fault, until } => {
+            Event::Voter { node, fault, mut until } => {
+                // The end of a shorter isolation would restore its link to the other isolated node.
+                if fault == VoterFault::Isolation {
+                    extend(&mut run.faults.isolation_until, until);
+                    until = run.faults.isolation_until;
+                }
                 run.timeline.fault(now, format!("controller {}: {fault:?}", node + 1), until);
                 let who = Target::Node(node);
                 let lasts = until.saturating_sub(now).max(MS);
