@@ -119,8 +119,17 @@ pub fn examine(question: &Question<'_>, evidence: Evidence<'_>) -> Examination {
 
     let warning = |id| format!("broker {id} has stopped fetching metadata, so it counts as down");
     let mut warnings = Vec::from_iter(silent.iter().map(warning));
+    let mut current = unfit.clone();
+    current.ignore(&unfit.lacking(Permission::Learn));
+    unfit.ignore(&current.ids());
     warnings
         .extend(unfit.warnings("does not count as a copy, and can delay a controlled shutdown"));
+    if !current.ids().is_empty() {
+        warnings.extend(current.warnings(
+            "does not count as a copy. A restart would take those partitions offline; wait for \
+             its followers, or repair their links to it",
+        ));
+    }
     Examination { impact, quorum, decision, undecided, warnings }
 }
 

@@ -3,11 +3,16 @@
 
 use super::{NO_HARM, Run};
 use crate::checkers::ensure;
+use crate::clock::Micros;
 use crate::controller::broker::{Phase, broker_id, broker_index};
 use crate::controller::cluster::Cluster;
 use crate::controller::incidents::script::BrokerFault;
 use crate::controller::model::{NO_LEADER, Partition, PartitionKey};
+use crate::controller::plans::PLAN;
 use crate::counters::Extra;
+
+/// The age, in lag timeouts, up to which evidence can justify an action.
+const RECENT: u64 = 3;
 
 impl Cluster {
     /// Judges a fencing that Kafka would not make, and returns words for it.
@@ -45,19 +50,19 @@ impl Cluster {
     /// Judges the moves that a change of a partition starts, and a handover in place of a shrink.
     pub(super) fn judge_change(
         &mut self,
-        run: &Run,
+        run: &mut Run,
         key: PartitionKey,
         old: &Partition,
         new: &Partition,
     ) {
         for id in new.adding.iter().filter(|id| !old.adding.contains(id)) {
-            let stuck = run.truth.brokers[broker_index(*id)].stuck;
-            let due = self.due_since(run, run.timers().lag);
-            let is_stalled = due.is_some_and(|since| stuck.holds_since(since));
-            self.verify(
-                NO_HARM,
-                ensure(!is_stalled, || format!("a move to the stalled {id} starts")),
-            );
+            self.verify(NO_HARM, self.check_receiver(run, *id));
+        }
+        let has_shrunk = old.isr.iter().any(|id| !new.isr.contains(id));
+        if has_shrunk && old.leader != NO_LEADER && old.leader == new.leader {
+            let leader = broker_index(old.leader);
+            run.truth.brokers[leader].has_dropped_follower |=
+                self.brokers[leader].proposals.contains(&(key, old.epoch));
         }
         let is_online = old.leader != NO_LEADER && new.leader != NO_LEADER;
         if !is_online || old.leader == new.leader || old.isr != new.isr {
@@ -70,20 +75,36 @@ impl Cluster {
             return;
         }
         self.count(Extra::LeaderReplaced);
-        let is_justified = self.may_blame_leader(run, leader);
+        let since = run.truth.settled_at.saturating_sub(RECENT * run.timers().lag);
+        let is_justified = self.may_blame_leader(run, leader, since);
         let needless = || format!("broker {} is replaced, although it works", broker_id(leader));
         self.verify(NO_HARM, ensure(is_justified, needless));
     }
 
+    /// Checks that a move starts on no broker that the controller must know to be unfit for it.
+    fn check_receiver(&self, run: &Run, id: i32) -> Result<(), String> {
+        let lag = run.timers().lag;
+        let own = &run.truth.brokers[broker_index(id)];
+        let is_stalled = self.due_since(run, lag).is_some_and(|since| own.stuck.holds_since(since));
+        ensure(!is_stalled, || format!("a move to the stalled broker {id} starts"))?;
+        let plan = self.timeline.latest().plan_configs.get(PLAN);
+        let needs_sizes =
+            run.shape.has_client_file && plan.is_some_and(|plan| plan.contains("kind=heal"));
+        let since = run.truth.settled_at.saturating_sub(RECENT * lag);
+        ensure(!(needs_sizes && own.unreadable.holds_since(since)), || {
+            format!("healing starts a move to broker {id}, whose free space is unknown")
+        })
+    }
+
     /// Whether a leader has had a fault that keeps its followers away, or looks as if it had.
-    pub(super) fn may_blame_leader(&mut self, run: &Run, leader: usize) -> bool {
-        // A demotion outlasts its cause, and the followers need time to catch up.
-        if run.faults.of_broker(leader, 0).any(BrokerFault::keeps_followers_away) {
+    pub(super) fn may_blame_leader(&mut self, run: &Run, leader: usize, since: Micros) -> bool {
+        if run.faults.of_broker(leader, since).any(BrokerFault::keeps_followers_away) {
             return true;
         }
         let others = (0..self.brokers.len()).filter(|index| *index != leader);
-        let failed = others
-            .filter(|index| run.faults.of_broker(*index, 0).any(BrokerFault::stops_fetches_unseen));
+        let failed = others.filter(|index| {
+            run.faults.of_broker(*index, since).any(BrokerFault::stops_fetches_unseen)
+        });
         let have_followers_failed = failed.count() >= 2;
         if have_followers_failed {
             self.count(Extra::FollowersFailed);

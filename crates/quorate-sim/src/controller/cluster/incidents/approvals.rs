@@ -1,14 +1,17 @@
 //! The judge of approvals. After a stop that `can-stop` has approved, and with no further fault, no
-//! partition loses its writes beyond what the command has announced.
+//! partition loses its writes beyond what the command has announced. In a cluster that nothing has
+//! disturbed, the command approves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_offline::stopping::Impact;
 
+use super::truth::BrokerTruth;
 use super::{APPROVALS, Run};
 use crate::clock::Micros;
 use crate::controller::broker::{Phase, broker_id, broker_index};
 use crate::controller::cluster::Cluster;
+use crate::controller::incidents::script::BrokerFault;
 use crate::controller::model::PartitionKey;
 use crate::counters::Extra;
 
@@ -21,6 +24,7 @@ pub(super) struct Approval {
     hidden: BTreeSet<usize>,
     has_stopped: bool,
     was_slow: bool,
+    was_misled: bool,
 }
 
 impl Cluster {
@@ -35,7 +39,8 @@ impl Cluster {
         let partitions = writable.filter(|key| !announced.contains(key)).map(|key| (*key, 0));
         let visible_since = self.now.saturating_sub(run.timers().notice());
         let hidden = (0..self.brokers.len()).filter(|index| {
-            let is_faulty = run.faults.of_broker(*index, self.now).next().is_some();
+            let mut faults = run.faults.of_broker(*index, self.now);
+            let is_faulty = faults.any(|fault| fault != BrokerFault::Unreadable);
             is_faulty && !run.truth.brokers[*index].symptom.holds_since(visible_since)
         });
         run.approval = Some(Approval {
@@ -45,7 +50,18 @@ impl Cluster {
             hidden: hidden.collect(),
             has_stopped: false,
             was_slow: false,
+            was_misled: false,
         });
+    }
+
+    pub(super) fn on_refusal(&mut self, run: &Run, id: i32) {
+        let has_had_fault =
+            run.faults.latest.is_some() || run.faults.of_voters(0, self.now).count() > 0;
+        let has_had_work = run.operator.has_disturbed || run.operator.created_topics > 0;
+        let is_behind = |own: &BrokerTruth| own.far_behind.has_held_after(0);
+        if !has_had_fault && !has_had_work && !run.truth.brokers.iter().any(is_behind) {
+            self.verify(APPROVALS, Err(format!("broker {id} cannot stop in a healthy cluster")));
+        }
     }
 
     pub(super) fn judge_approval(&mut self, run: &mut Run) {
@@ -80,7 +96,10 @@ impl Cluster {
                 continue;
             }
             if replicas.any(|index| approval.hidden.contains(&index)) {
-                return self.count(Extra::HiddenAtStop);
+                if !std::mem::replace(&mut approval.was_misled, true) {
+                    self.count(Extra::HiddenAtStop);
+                }
+                continue;
             }
             let what = format!(
                 "{} takes no writes after the approved stop of broker {}: {:?}",

@@ -34,7 +34,7 @@ pub(super) struct Operator {
     /// The response to the command's last DescribeBrokers request.
     view: Option<Box<DescribeBrokersResponse>>,
     has_set_up: bool,
-    created_topics: usize,
+    pub(super) created_topics: usize,
     /// Whether it has stopped a broker or stored a plan.
     pub(super) has_disturbed: bool,
 }
@@ -205,6 +205,7 @@ impl Cluster {
             return Step::Watching(command, self.now);
         }
         self.count(Extra::StopRefused);
+        self.on_refusal(run, id);
         let warnings = examination.warnings.join("; ");
         run.timeline.add(self.now, "operator", format!("broker {id} cannot stop: {warnings}"));
         Step::Idle

@@ -224,18 +224,23 @@ impl Cluster {
         free / lag * (filling.since + lag).saturating_sub(self.now)
     }
 
+    pub(super) fn describes_log_dirs(&self, run: &Run, index: usize) -> bool {
+        let broker = &self.brokers[index];
+        let is_blocked = self.now < broker.outages.writes.max(broker.outages.listener)
+            || run.faults.has(index, BrokerFault::Unreadable, self.now);
+        broker.is_serving() && !is_blocked
+    }
+
     /// Returns a broker's response to DescribeLogDirs, if it sends one.
     pub(super) fn describe_log_dirs(
         &self,
         run: &Run,
         index: usize,
     ) -> Option<DescribeLogDirsResponse> {
-        let broker = &self.brokers[index];
-        let is_blocked = self.now < broker.outages.writes.max(broker.outages.listener)
-            || run.faults.has(index, BrokerFault::Unreadable, self.now);
-        if is_blocked || !broker.is_serving() {
+        if !self.describes_log_dirs(run, index) {
             return None;
         }
+        let broker = &self.brokers[index];
         let mut response = DescribeLogDirsResponse::default();
         for directory in broker.working_directories() {
             let mut result = DescribeLogDirsResult::default();

@@ -55,7 +55,10 @@ pub(super) struct BrokerTruth {
     pub(super) failed_directory: Spell,
     /// Its heartbeats or the metadata log show that something is wrong with it.
     pub(super) symptom: Spell,
+    /// The controllers cannot read its disks.
+    pub(super) unreadable: Spell,
     pub(super) has_replicas: bool,
+    pub(super) has_dropped_follower: bool,
     /// The times at which it lost copies, and whether it had stopped or was cut off.
     pub(super) outages: Vec<(Micros, bool)>,
     /// The time of its last stop, and of its last SIGTERM.
@@ -138,6 +141,11 @@ impl Cluster {
     pub(super) fn observe_truth(&mut self, run: &mut Run, facts: &Facts) {
         self.observe_quorum(run, facts);
         let now = self.now;
+        for index in 0..self.brokers.len() {
+            let is_refused = now < run.faults.wrong_password_until;
+            let is_unreadable = is_refused || !self.describes_log_dirs(run, index);
+            run.truth.brokers[index].unreadable.update(now, is_unreadable);
+        }
         let model = self.timeline.latest();
         let timers = run.timers();
         let truth = &mut run.truth;

@@ -151,7 +151,10 @@ impl Cluster {
         run.doubts.0.retain(|finding, _| findings.contains(finding));
         for (kind, node) in findings {
             let since = *run.doubts.0.entry((kind, node)).or_insert(self.now);
-            let is_brief = self.now < since + PRINTED_AFTER;
+            // A page shows each finding at once, and no delay of the evidence explains this one.
+            let is_baseless = kind == FindingKind::IsolatedLeader
+                && !run.truth.brokers[broker_index(node)].has_dropped_follower;
+            let is_brief = self.now < since + PRINTED_AFTER && !is_baseless;
             ensure(is_brief, || format!("the finding {} of node {node} is false", kind.code()))?;
         }
         Ok(())
@@ -210,7 +213,8 @@ impl Cluster {
             FindingKind::UnstableBroker => is_unusual(own, faults_since(0)),
             FindingKind::FalseFencing => faults_since(0) > 0,
             FindingKind::IsolatedLeader | FindingKind::ReplacedLeader => {
-                self.may_blame_leader(run, index)
+                // A demotion outlasts its cause, and the followers need time to catch up.
+                self.may_blame_leader(run, index, 0)
             }
             _ => false,
         }
