@@ -111,16 +111,18 @@ impl Impact {
         silent: &[i32],
         in_file: Option<usize>,
     ) -> Impact {
-        Impact::beside_stalled(metadata, stopping, silent, &[], in_file)
+        Impact::beside_stalled(metadata, stopping, silent, &[], &[], in_file)
     }
 
     /// Like [`Impact::of`]. The `stalled` brokers run, but do not keep up with the metadata log.
+    /// The `unfit` ones must take over no partition, and so count only where they lead already.
     #[doc(hidden)]
     pub fn beside_stalled(
         metadata: &Metadata,
         stopping: &[i32],
         silent: &[i32],
         stalled: &[i32],
+        unfit: &[i32],
         in_file: Option<usize>,
     ) -> Impact {
         let mut impact = Impact::default();
@@ -151,7 +153,8 @@ impl Impact {
                 in_file.unwrap_or(if replicas.len() > 2 { 2 } else { 1 })
             };
             let min_isr = min_isr(metadata, topic, replicas, in_file).min(replicas.len());
-            let remaining: Vec<_> = isr.iter().copied().filter(stays).collect();
+            let counts = |id: &i32| stays(id) && (*id == leader || !unfit.contains(id));
+            let remaining: Vec<_> = isr.iter().copied().filter(counts).collect();
             let others = replicas.iter().filter(|id| !stopping.contains(id));
             // A reassignment can take hours, and the partition has no fewer copies meanwhile.
             let usual = others.clone().filter(|id| !partition.adding_replicas().contains(id));

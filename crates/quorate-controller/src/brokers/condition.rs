@@ -101,6 +101,9 @@ conditions! {
     /// catching up. But if they cannot reach it, each further partition that it leads stops too.
     Alone = "alone", "leads partitions that its running followers do not keep up with"
         [NO,  NO,   YES,  NO,     YES,  YES,   YES, YES]
+    /// It is both alone and behind, and so gets only what both permit.
+    AloneBehind = "alone-behind", "is behind the metadata log, and has lost its running followers"
+        [NO,  NO,   NO,   NO,     YES,  YES,   YES, NO]
     /// It works at present, but keeps losing its copies. Refusing to count them would block the
     /// very restarts that may cure it.
     Unstable = "unstable", "keeps failing"

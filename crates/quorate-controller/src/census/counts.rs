@@ -38,6 +38,8 @@ pub(crate) struct BrokerCounts {
     pub(crate) missing: PartitionCount,
     /// Its replicas that a reassignment is adding, and that are not in sync yet.
     pub(crate) adding: PartitionCount,
+    /// Its replicas whose partitions have no leader.
+    pub(crate) leaderless: usize,
     /// Its replicas in failed directories.
     pub(crate) lost: PartitionCount,
     /// Up to two leaders of its missing replicas, other than the lost ones.
@@ -175,6 +177,9 @@ impl BrokerCounts {
         let is_missing = if leader == NO_LEADER { !self.is_active } else { !is_added };
         if is_missing {
             add_example(&mut self.missing, latest, id);
+        }
+        if leader == NO_LEADER {
+            self.leaderless += 1;
         }
         if is_added {
             add_example(&mut self.adding, latest, id);

@@ -107,7 +107,9 @@ impl<'a> Subject<'a> {
         if self.own.alone.count == 0 || !self.condition.permits(Permission::Blame) {
             return None;
         }
-        let accusers = self.judge.accusers(id).filter(|follower| self.has_seen_drop(*follower));
+        let accusers = self.judge.lost_followers(id).filter(|(follower, condition)| {
+            condition.permits(Permission::Accuse) && self.has_seen_drop(*follower)
+        });
         // A single follower is as likely to be at fault as its leader.
         if accusers.count() < 2 {
             return None;

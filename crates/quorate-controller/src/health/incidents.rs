@@ -40,7 +40,8 @@ pub(super) enum Replicas {
     Dropped,
     /// Some are missing, and the broker has been out of service since they were last in sync.
     Interrupted,
-    /// Some were already missing at the first observation, so the cause is not known.
+    /// Some were already missing at the first observation, or when their partitions got a leader
+    /// again, so the cause is not known.
     Inherited,
 }
 
@@ -51,6 +52,7 @@ pub(super) struct History {
     /// Absent if the broker is not registered.
     epoch: Option<i64>,
     is_up: bool,
+    leaderless: usize,
     outages: Outages,
 }
 
@@ -59,6 +61,7 @@ struct Sample {
     epoch: Option<i64>,
     is_up: bool,
     is_whole: bool,
+    leaderless: usize,
     /// The cause of its missing replicas, if it is up.
     cause: Cause,
     restart_end: Option<Instant>,
@@ -95,6 +98,7 @@ impl Incidents {
                 epoch,
                 is_up,
                 is_whole: is_up && own.missing.count == 0,
+                leaderless: own.leaderless,
                 cause: cause_of_drops(counts, own),
                 restart_end: broker.and_then(|own| self.shutdown_end(now, config, own, brokers)),
             };
@@ -193,6 +197,7 @@ impl History {
             incident: None,
             epoch,
             is_up: false,
+            leaderless: 0,
             outages: Outages::default(),
         }
     }
@@ -210,6 +215,7 @@ impl History {
         }
         let has_restarted = std::mem::replace(&mut self.epoch, sample.epoch) != sample.epoch;
         let was_up = std::mem::replace(&mut self.is_up, sample.is_up);
+        let were_leaderless = std::mem::replace(&mut self.leaderless, sample.leaderless);
         if sample.is_whole {
             self.replicas = Replicas::Whole(whole_since.unwrap_or(now));
             // A restart ends once the broker has caught up, because the next one may follow at once.
@@ -217,12 +223,15 @@ impl History {
             return;
         }
 
+        // A replica is not missing while its partition is offline. The returning leader has not
+        // dropped it, and has the last in-sync copy.
+        let is_dropped = whole_since.is_some() && sample.leaderless >= were_leaderless;
         if whole_since.is_some() {
-            self.replicas = Replicas::Dropped;
+            self.replicas = if is_dropped { Replicas::Dropped } else { Replicas::Inherited };
         }
         // A broker that stops again before it has caught up is no better than one that had.
         let has_stopped = was_up && (has_restarted || !sample.is_up);
-        if whole_since.is_some() || has_stopped {
+        if is_dropped || has_stopped {
             self.outages.on_start(now, lag_timeout);
         }
         if has_restarted || !sample.is_up {

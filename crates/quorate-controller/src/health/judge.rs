@@ -55,20 +55,19 @@ impl<'a> Judge<'a> {
 
     pub(crate) fn condition(&self, broker: &Broker) -> Condition {
         let own = self.by_own_evidence(broker);
-        if own.permits(Permission::Count) && self.is_alone(broker.id()) {
-            return Condition::Alone;
+        match own {
+            Condition::Fit | Condition::Unstable if self.is_alone(broker.id()) => Condition::Alone,
+            Condition::Behind if self.is_alone(broker.id()) => Condition::AloneBehind,
+            _ => own,
         }
-        own
     }
 
-    /// Returns the working followers that are out of sync with this leader, and with no other.
-    pub(super) fn accusers(&self, leader: i32) -> impl Iterator<Item = i32> {
+    /// Returns the followers that are out of sync with this leader, and with no other.
+    pub(super) fn lost_followers(&self, leader: i32) -> impl Iterator<Item = (i32, Condition)> {
         let all = self.census.counts.iter().flat_map(|counts| &counts.brokers);
         let dropped = all.filter(move |(_, own)| own.dropped_by == [leader]);
         let registered = dropped.filter_map(|(id, _)| self.latest.broker(*id));
-        let working =
-            registered.filter(|broker| self.by_own_evidence(broker).permits(Permission::Accuse));
-        working.map(Broker::id)
+        registered.map(|broker| (broker.id(), self.by_own_evidence(broker)))
     }
 
     /// Unlike the finding `isolated-leader`, this needs no history: a doubt is enough not to rely on
@@ -79,7 +78,11 @@ impl<'a> Judge<'a> {
         };
         // The only follower of a partition is as likely to be at fault, and may need a restart.
         let needed = if own.lacks_two_followers { 1 } else { 2 };
-        self.accusers(leader).count() >= needed
+        // A follower whose first heartbeat is still to come may work too.
+        let may_work = |(_, condition): &(i32, Condition)| {
+            condition.permits(Permission::Accuse) || !condition.permits(Permission::Decide)
+        };
+        self.lost_followers(leader).filter(may_work).count() >= needed
     }
 
     /// Returns the condition without regard to the broker's followers.

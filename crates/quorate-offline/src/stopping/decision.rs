@@ -98,9 +98,15 @@ pub fn examine(question: &Question<'_>, evidence: Evidence<'_>) -> Examination {
     unfit.ignore(silent);
     unfit.ignore(question.ids);
     let impact_beside = |unfit: &Unfit| {
-        let uncounted = [silent, &unfit.ids()].concat();
         let stalled = unfit.lacking(Permission::Learn);
-        Impact::beside_stalled(metadata, question.ids, &uncounted, &stalled, question.min_isr)
+        Impact::beside_stalled(
+            metadata,
+            question.ids,
+            silent,
+            &stalled,
+            &unfit.ids(),
+            question.min_isr,
+        )
     };
     let impact = impact_beside(&unfit);
     let decision = decide(question, &impact, quorum.as_ref());
@@ -126,8 +132,8 @@ pub fn examine(question: &Question<'_>, evidence: Evidence<'_>) -> Examination {
         .extend(unfit.warnings("does not count as a copy, and can delay a controlled shutdown"));
     if !current.ids().is_empty() {
         warnings.extend(current.warnings(
-            "does not count as a copy. A restart would take those partitions offline; wait for \
-             its followers, or repair their links to it",
+            "does not count as a copy of any other. Do not restart that broker, or its partitions \
+             go offline; wait for its followers, or repair their links to it",
         ));
     }
     Examination { impact, quorum, decision, undecided, warnings }

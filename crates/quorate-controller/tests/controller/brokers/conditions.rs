@@ -353,6 +353,8 @@ fn a_leader_that_is_alone_gets_no_further_partition_also_after_a_failover() {
     cluster.pass(3, &ALL);
     assert_eq!(conditions(cluster), ["fit", "alone", "fit", "fit"]);
     assert_eq!(findings(cluster), NONE, "this controller has not seen the drops");
+    stall(cluster, &[2])(cluster, 5);
+    assert_eq!(conditions(cluster)[1], "alone-behind");
     cluster.fence(1);
     assert_eq!(cluster.show(0), "leader 3 isr [2, 3]");
     cluster.alter(1, &[2, 3]);

@@ -264,6 +264,19 @@ fn a_new_controller_blames_no_leader_for_drops_that_it_has_not_seen() {
 }
 
 #[test]
+fn the_last_copy_is_not_blamed_if_it_returns_after_its_followers() {
+    let cluster = &mut Cluster::new();
+    cluster.create(1, vec![partition(&[1, 2, 3], &[1, 2, 3])]);
+    cluster.pass(3, &ALL);
+    [2, 3, 1].into_iter().for_each(|id| cluster.fence(id));
+    cluster.pass(3, &[2, 3, 4]);
+    assert_eq!(cluster.partition(0).leader, -1);
+    cluster.pass(3, &ALL);
+    assert_eq!(cluster.show(0), "leader 1 isr [1]");
+    assert_eq!(findings(cluster), NONE);
+}
+
+#[test]
 fn a_leader_is_not_blamed_for_dropping_stalled_followers() {
     let cluster = &mut cluster(false);
     let pass = stall(cluster, &[2, 3]);
