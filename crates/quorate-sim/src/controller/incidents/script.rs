@@ -210,7 +210,8 @@ pub(crate) fn events(plan: &Plan, shape: &Shape) -> Vec<(Micros, Event)> {
     for &(at, action) in &plan.schedule {
         let Action::Propose { pick, records: 0, size: 0 } = action else { continue };
         let random = &mut Random::new(pick);
-        match ENTRIES[(pick % ENTRIES.len() as u64) as usize] {
+        let kind = usize::try_from(pick % ENTRIES.len() as u64).expect("there are few kinds");
+        match ENTRIES[kind] {
             Entry::Fault => events.extend(draw_fault(at, plan, shape, random)),
             Entry::Failover => events.push((at, Event::Failover(draw_failover(random)))),
             Entry::Task => events.push((at, Event::Task(draw_task(shape, random)))),

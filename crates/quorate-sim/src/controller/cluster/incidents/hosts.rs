@@ -68,6 +68,7 @@ impl Cluster {
         let now = self.now;
         let broker = &mut self.brokers[index];
         let is_repaired = broker.outages.directory <= now;
+        let killed_at = run.hosts[index].terminated_at + SHUTDOWN_TIMEOUT * run.timers().lag;
         match broker.phase {
             // A broker with a hung disk cannot open its logs.
             Phase::Down if broker.outages.process.max(broker.outages.writes) <= now => {
@@ -83,12 +84,10 @@ impl Cluster {
                 broker.start();
                 run.timeline.add(now, "broker", format!("broker {} starts", broker.id));
             }
-            Phase::ShuttingDown => {
-                if run.hosts[index].terminated_at + SHUTDOWN_TIMEOUT * run.timers().lag <= now {
-                    let text = format!("broker {} is killed in its shutdown", broker.id);
-                    run.timeline.add(now, "broker", text);
-                    self.stop_broker(index, false);
-                }
+            Phase::ShuttingDown if killed_at <= now => {
+                let text = format!("broker {} is killed in its shutdown", broker.id);
+                run.timeline.add(now, "broker", text);
+                self.stop_broker(index, false);
             }
             Phase::Running if broker.failed_directory.is_some() && is_repaired => {
                 let text = format!("restarts broker {} with a repaired disk", broker.id);
