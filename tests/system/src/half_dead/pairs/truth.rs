@@ -1,4 +1,4 @@
-//! What the test knows without asking for a verdict: its faults, and what Kafka's clients see.
+//! The injected faults, and the state that Kafka's clients see. No finding contributes to it.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -19,7 +19,7 @@ use crate::half_dead::table::Row;
 const LASTING: Duration = Duration::from_secs(20);
 const SAMPLES: usize = 3;
 
-/// What `doctor` has printed.
+/// The findings that `doctor` has printed.
 #[derive(Debug)]
 pub(super) struct Verdict {
     is_healthy: bool,
