@@ -11,6 +11,9 @@ use crate::plan::{Action, Target};
 /// The time between two restarts of a rollout of the controllers, and the length of each.
 const ROLL_PAUSE: Micros = 3 * SECOND;
 const RESTART: Micros = SECOND;
+/// The longest time from SIGTERM to a controller's exit, and from a fault's time to its start.
+const MAX_SHUTDOWN: Micros = 5 * SECOND;
+const MAX_DELAY: Micros = 20 * MS;
 
 #[derive(Clone, Copy)]
 pub(super) struct Period {
@@ -26,6 +29,8 @@ pub(super) struct Faults {
     brokers: Vec<(Period, BrokerFault)>,
     /// These include the restarts of controllers.
     voters: Vec<Period>,
+    /// The same periods, up to the latest time at which the node can be running again.
+    reserved: Vec<Period>,
     isolation_until: Micros,
     pub(super) wrong_password_until: Micros,
     /// The start of the latest fault.
@@ -95,15 +100,21 @@ impl Cluster {
     }
 
     fn break_voter(&mut self, run: &mut Run, period: Period, action: Action) {
-        // A second fault of a node could end the first, and the judges would expect the wrong one.
-        let is_same_node = |other: &Period| other.node == period.node;
-        if run.faults.of_voters(period.from, period.until).any(is_same_node) {
+        // A second fault of a node could end the first, or miss a node that is still restarting. The
+        // judges would then expect the wrong one.
+        let shutdown = if matches!(action, Action::Shutdown { .. }) { MAX_SHUTDOWN } else { 0 };
+        let own = Period { until: period.until + shutdown + MAX_DELAY, ..period };
+        let overlaps = |other: &Period| {
+            other.node == own.node && other.from <= own.until && other.until > own.from
+        };
+        if run.faults.reserved.iter().any(overlaps) {
             let text = format!("controller {} has a fault already", period.node + 1);
             return run.timeline.add(self.now, "fault", text);
         }
         run.faults.voters.push(period);
+        run.faults.reserved.push(own);
         // The delay lets a fault also hit between two steps of what this tick has started.
-        let delay = period.from - self.now + self.random.below(20 * MS);
+        let delay = period.from - self.now + self.random.below(MAX_DELAY);
         self.after(delay, Timer::Fault(action));
     }
 
