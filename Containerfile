@@ -3,6 +3,9 @@
 ARG RUST=docker.io/library/rust:1.95-slim-bookworm
 
 FROM ${RUST} AS build
+# Only the JMX bridge needs Java. The overlay runs it under its base's.
+RUN command -v javac || { apt-get update && \
+    apt-get install --yes --no-install-recommends default-jdk-headless; }
 WORKDIR /source
 COPY . .
 # The tests name a binary that they have already built.

@@ -12,6 +12,7 @@ doc=$prefix/share/doc/quorate
 install -d "$prefix/launcher/bin" "$root/usr/bin" "$root/etc"
 install -D --strip "$binary" "$prefix/bin/quorate"
 ln -s ../../bin/quorate "$prefix/launcher/bin/java"
+"$source/packaging/jmx-bridge/build.sh" "$prefix/share/quorate/jmx-bridge.jar"
 ln -s ../../opt/quorate/bin/quorate "$root/usr/bin/quorate"
 
 printf '%s\n' root:x:0:0::/: appuser:x:1000:1000::/: >"$root/etc/passwd"

@@ -125,6 +125,8 @@ fn stage(binary: &Path, features: &str, prefix: &Path) -> Result<()> {
     let results = ["bench/README.md", "bench/RESULTS.md", "bench/plots"];
     copy(&results, &share.join("doc/quorate/bench"))?;
     copy(&["packaging/monitoring"], &share.join("quorate"))?;
+    let bridge = share.join("quorate/jmx-bridge.jar");
+    succeed(Command::new(root().join("packaging/jmx-bridge/build.sh")).arg(bridge))?;
     let examples = ["packaging/controller.properties", "packaging/quorate.service"];
     copy(&examples, &share.join("doc/quorate/examples"))
 }

@@ -55,6 +55,9 @@ pub fn check(
             report.check(fs, config, progress);
             // These come last, because they do not prevent the dry run.
             config.security_problems.iter().for_each(|text| report.problem(text, INSECURE));
+            for change in config.process_changes() {
+                report.warn(change.message, change.remedy);
+            }
         }
         None => report.warn(
             "the directory and the remaining keys were not checked",

@@ -72,7 +72,16 @@ impl JvmOptions {
     }
 
     fn from_variables(variable: impl Fn(&str) -> String) -> Self {
-        let words = Self::VARIABLES.map(|name| words::of_variable(name, &variable(name))).concat();
+        let mut words =
+            Self::VARIABLES.map(|name| words::of_variable(name, &variable(name))).concat();
+        // Kafka's scripts turn these two variables into options.
+        let jmx_port = variable("JMX_PORT");
+        if !jmx_port.trim().is_empty() {
+            words.push(format!("-Dcom.sun.management.jmxremote.port={jmx_port}"));
+        }
+        if !variable("KAFKA_DEBUG").is_empty() {
+            words.push("-agentlib:jdwp".to_owned());
+        }
         let mut options = Self::from_words(words.iter().map(String::as_str));
         let own = Self::parse(&variable("KAFKA_OPTS"));
         options.is_trust_store_shared = options.get(TRUST_STORE) != own.get(TRUST_STORE);

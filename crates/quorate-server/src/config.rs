@@ -9,7 +9,7 @@ mod directories;
 pub(crate) mod exporters;
 mod host_name;
 pub(crate) mod http;
-mod jvm;
+pub(crate) mod jvm;
 pub mod keys;
 pub(crate) mod listeners;
 pub(crate) mod network;
@@ -66,6 +66,8 @@ pub struct Config {
     pub(crate) voter_policy: Option<quorate_node::VoterPolicy>,
     /// See [`Config::guard_empty_voter`].
     pub(crate) guards_empty_voter: bool,
+    /// See [`Config::sample_mbeans`].
+    pub(crate) samples_mbeans: bool,
     /// `controller.quorum.*`.
     pub(crate) quorum: QuorumSettings,
     /// `metadata.log.*`.
@@ -187,6 +189,7 @@ impl Config {
             auto_join: auto_join(properties, controller)?,
             voter_policy: None,
             guards_empty_voter: false,
+            samples_mbeans: false,
             quorum,
             storage: storage_settings(properties)?,
             unstable_features: properties.flag("unstable.feature.versions.enable")?,
@@ -208,6 +211,12 @@ impl Config {
     /// empty disk as a voter.
     pub fn guard_empty_voter(&mut self) {
         self.guards_empty_voter = true;
+    }
+
+    /// Makes the server sample Kafka's metrics, even if no listener serves them.
+    #[doc(hidden)]
+    pub fn sample_mbeans(&mut self) {
+        self.samples_mbeans = true;
     }
 
     /// Returns the listener that the controllers use among themselves.

@@ -8,6 +8,8 @@
 mod connections;
 pub(crate) mod export;
 mod health;
+pub(crate) mod inspector;
+mod jmx;
 mod metrics;
 mod progress;
 mod sample;
@@ -59,6 +61,7 @@ pub(crate) struct HttpServer {
     /// The address of `quorate.http.listener`.
     address: Option<SocketAddr>,
     sources: Option<oneshot::Sender<Sources>>,
+    samples: watch::Receiver<Arc<Sample>>,
     thread: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
 
@@ -82,11 +85,12 @@ impl HttpServer {
             Ok(())
         };
         let exporters = config.exporters().or_else(|it| tolerate(it).map(|()| Vec::new()))?;
-        if config.http_listener.is_none() && exporters.is_empty() {
+        let needs_mbeans = config.samples_mbeans || !exporters.is_empty();
+        if config.http_listener.is_none() && !needs_mbeans {
             return Ok(None);
         }
         let fetch_timeout = config.quorum.fetch_timeout;
-        let (sampler, samples) = Sampler::new(config.node, fetch_timeout, !exporters.is_empty());
+        let (sampler, samples) = Sampler::new(config.node, fetch_timeout, needs_mbeans);
         let (viewed, views) = watch::channel(());
         let (mut listeners, mut own_address) = (Vec::new(), None);
         let mut listen = |setting: &str, endpoint: &Endpoint, router: Router| {
@@ -119,7 +123,12 @@ impl HttpServer {
         let (sources, attached) = oneshot::channel();
         let thread = spawn(sampler.run(attached, views), listeners)
             .map_err(|error| Error::internal(format!("cannot start the HTTP listener: {error}")))?;
-        Ok(Some(HttpServer { address: own_address, sources: Some(sources), thread: Some(thread) }))
+        Ok(Some(HttpServer {
+            address: own_address,
+            sources: Some(sources),
+            samples,
+            thread: Some(thread),
+        }))
     }
 
     pub(crate) fn attach(&mut self, sources: Sources) {

@@ -22,6 +22,8 @@ mod dry_run;
 mod error;
 mod exposure;
 mod http;
+#[doc(hidden)]
+pub mod process;
 mod server;
 pub mod text;
 pub mod uuid;
@@ -39,6 +41,8 @@ pub use dry_run::DryRun;
 pub use error::{Error, ErrorKind};
 #[doc(hidden)]
 pub use http::count_dropped_log_lines;
+#[doc(hidden)]
+pub use http::inspector::Inspector;
 #[doc(hidden)]
 pub use http::status::{plan_as_json, pool_as_json};
 pub use quorate_controller::Loggers;

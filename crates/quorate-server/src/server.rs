@@ -17,6 +17,7 @@ use tracing::{info, warn};
 
 use crate::broker_monitor::Monitor;
 use crate::config::security::weakness_alarm;
+use crate::http::inspector::Inspector;
 use crate::http::{HttpServer, Sources};
 use crate::workload::drive;
 use crate::{Config, Error, ErrorKind, RunningWorkload, Workload, connections, exposure};
@@ -116,6 +117,12 @@ impl Server {
     /// Returns the Raft node, to shut it down or wait for it to stop.
     pub fn node(&self) -> &Node {
         &self.node
+    }
+
+    /// Returns a handle that describes this server's state.
+    #[doc(hidden)]
+    pub fn inspector(&self) -> Inspector {
+        Inspector::new(self.node.handle().clone(), self.statistics(), self.http.as_ref())
     }
 
     /// Waits for a committed feature level above this node's range. The node then does not act as

@@ -1,21 +1,26 @@
 //! The launcher: under the name `java`, the binary replaces the JVM of a controller, and passes
 //! every other command line to the real Java. See `docs/operating/hosts.md`.
 
+mod bridge;
 mod command_line;
 mod real_java;
 
-use std::env;
 use std::ffi::OsString;
-use std::fs;
+use std::io::{self, Write};
 use std::path::Path;
+use std::{env, fs, thread};
 
 use clap::Parser;
 use quorate_security::JvmOptions;
 use quorate_server::Config;
+use rustix::fs::fstat;
+use tracing::info;
 
+use self::bridge::Bridge;
 use self::command_line::ServerCommand;
 use crate::commands::run;
 use crate::failure::Failure;
+use crate::log_file::{self, LogFile};
 
 /// The size limit of a file that the launcher reads.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -27,6 +32,7 @@ pub(crate) fn is_active() -> bool {
 
 /// Runs the controller, or replaces this process with Java.
 pub(crate) fn run() -> Result<(), Failure> {
+    run::signals::survive_as_a_jvm();
     let arguments: Vec<OsString> = env::args_os().skip(1).collect();
     let command = ServerCommand::parse(&arguments, |name| env::var(name).ok())?;
     let Some(command) = command else { return Err(real_java::exec(&arguments)) };
@@ -36,31 +42,60 @@ pub(crate) fn run() -> Result<(), Failure> {
         result => result,
     };
     let options = JvmOptions::from_words(command.jvm_options.iter().map(String::as_str));
-    if let Some(directory) = options.get("kafka.logs.dir").filter(|it| !it.is_empty()) {
-        crate::log_file::replace_discarded_stderr(Path::new(directory));
-    }
-    checked?;
-    run_controller(&command, options)
+    let args = run_arguments(&command)?;
+    let file = LogFile::select(&options);
+    let bridge = Bridge::new(&command, &options);
+    options.set_current();
+    run::with_log(&args, file, |context| {
+        checked?;
+        run_controller(&args, bridge, context)
+    })
 }
 
-fn run_controller(command: &ServerCommand, options: JvmOptions) -> Result<(), Failure> {
+fn run_arguments(command: &ServerCommand) -> Result<run::Args, Failure> {
     #[derive(Parser)]
     struct Run {
         #[command(flatten)]
         args: run::Args,
     }
-    let jmx = options.get("com.sun.management.jmxremote.port").map(|_| {
-        "the JMX port stays closed, because only a JVM can serve it; scrape the JMX exporter's port \
-         or quorate.http.listener instead"
-            .to_owned()
-    });
-    options.set_current();
     let overrides =
         command.overrides.iter().map(|(key, value)| format!("--override={key}={value}"));
     let words = ["java".to_owned(), format!("--config={}", command.file)];
     let Run { args } = Run::try_parse_from(words.into_iter().chain(overrides))
         .map_err(|error| Failure::new(format!("invalid arguments: {}", error.kind())))?;
-    run::run_for_launcher(&args, jmx)
+    Ok(args)
+}
+
+/// Like `quorate run`, for a directory that a start script has formatted if it was empty.
+fn run_controller(
+    args: &run::Args,
+    bridge: Option<Bridge>,
+    context: run::Context,
+) -> Result<(), Failure> {
+    let mut config = args.load()?;
+    config.check_jvm_options()?;
+    for change in config.process_changes() {
+        info!("{}; {}", change.message, change.remedy);
+    }
+    // As in a JVM, the ports open before the node has started.
+    if let Some(bridge) = bridge {
+        config.sample_mbeans();
+        bridge.start(context.started.clone());
+    }
+    config.guard_empty_voter();
+    run::empty_voter::join_existing_cluster(&mut config)?;
+    run::run_node(args, &config, context, || announce_start(&config))
+}
+
+/// Prints the words that scripts wait for. Like Java, the node does not wait for a quorum first,
+/// because scripts start one node at a time.
+fn announce_start(config: &Config) {
+    let line = format!("[KafkaRaftServer nodeId={}] Kafka Server started", config.node);
+    info!(target: run::ALWAYS, "{line}");
+    // Java prints it on stdout, which can block.
+    if !fstat(io::stderr()).is_ok_and(|stderr| log_file::is_same(io::stdout(), &stderr)) {
+        drop(thread::Builder::new().spawn(move || writeln!(io::stdout(), "{line}")));
+    }
 }
 
 /// Without `process.roles`, the file is a ZooKeeper broker's, or one that Kafka refuses.

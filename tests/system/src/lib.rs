@@ -52,6 +52,7 @@ mod vectors;
 mod voters;
 
 use case::Case;
+pub use monitoring::jmx::check_installed as check_installed_bridge;
 
 /// A command of `cargo xtask` that runs system tests.
 #[derive(clap::Parser)]

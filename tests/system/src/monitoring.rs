@@ -2,6 +2,7 @@
 //! Kafka's metrics are compared with the real exporters', and watched through a migration.
 
 mod exporters;
+pub(crate) mod jmx;
 mod migration;
 pub(crate) mod prometheus;
 pub(crate) mod quorum;
@@ -27,8 +28,9 @@ const NO_QUORUM: &str = r#"ALERTS{alertname="QuorateNoQuorum",alertstate="firing
 /// Flags of `cargo xtask monitoring`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Skip the migration, the exporter 0.x, the two minutes until QuorateNodeNotReady fires, and
-    /// the second outage, in which a leader loses its followers without a closed connection.
+    /// Skip the migration, the JMX bridge, the exporter 0.x, the two minutes until
+    /// QuorateNodeNotReady fires, and the second outage, in which a leader loses its followers
+    /// without a closed connection.
     #[arg(long)]
     quick: bool,
 }
@@ -41,6 +43,7 @@ pub(crate) fn cases(options: Options) -> Vec<Case> {
     ];
     if !options.quick {
         cases.push(Case::with_kafka("monitoring::migration", version, migration::run));
+        cases.push(Case::with_kafka("monitoring::jmx", version, jmx::check));
         cases.push(Case::with_kafka("monitoring::old_exporter", version, exporters::check_old));
     }
     let is_quick = options.quick;

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
+use quorate_system_tests::check_installed_bridge;
 use quorate_testkit::kafka::VERSIONS;
 use quorate_testkit::{NodeSpec, ProcessCluster, Release, TIMEOUT, Tools, run, stdout_of};
 
@@ -13,7 +14,7 @@ use crate::licenses;
 use crate::round_trip::round_trip;
 use crate::step::{cargo, root, succeed};
 
-/// Checks the Debian package and the tarball, each with a broker.
+/// Checks the Debian package and the tarball, each with a broker and with the JMX bridge.
 pub(super) fn archives(tarball: &Path, package: &Path) -> Result<String> {
     let dir = tempfile::tempdir()?;
     let dir = dir.path();
@@ -29,6 +30,8 @@ pub(super) fn archives(tarball: &Path, package: &Path) -> Result<String> {
             &prefix.join("share/doc/quorate/third-party"),
         )?;
         ensure!(!prefix.join("bin/java").exists(), "the launcher would hide the real Java");
+        let release = Release::install(VERSIONS[0])?;
+        check_installed_bridge(&prefix.join("bin/quorate"), &prefix.join("jmx"), &release)?;
     }
     for java_home in ["usr/lib/quorate", "launcher"] {
         verify_launcher(&dir.join(java_home))?;

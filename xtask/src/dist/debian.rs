@@ -33,7 +33,7 @@ pub(super) fn build(prefix: &Path, version: &str, work: &Path, out: &Path) -> Re
     let control = format!(
         "Package: quorate\nVersion: {version}\nArchitecture: {architecture}\n\
          Maintainer: {name} <{email}>\nDepends: adduser, {libraries}\n\
-         Section: net\nPriority: optional\n\
+         Suggests: default-jre-headless\nSection: net\nPriority: optional\n\
          Description: KRaft controller for Apache Kafka\n \
          Replaces the Java controllers of a Kafka cluster. Brokers, tools,\n \
          configuration and data directories stay as they are.\n"

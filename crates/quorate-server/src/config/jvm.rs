@@ -12,6 +12,7 @@ use quorate_storage::properties::parse_latin1;
 
 use super::exporters::is_exporter_agent;
 use super::properties::read_limited;
+use crate::process::{BRIDGE_VARIABLE, JMX_PORTS, bridge_jar};
 use crate::{Config, Error};
 
 /// Lists parts of the names of options to do without, separated by commas.
@@ -160,16 +161,18 @@ impl Config {
     }
 
     pub(super) fn jvm_findings(&self) -> Vec<Finding> {
-        self.dropped_options().iter().map(Dropped::finding).collect()
+        let bridge = bridge_jar().err().map(|reason| Finding::new(Warning, reason));
+        self.dropped_options().iter().map(Dropped::finding).chain(bridge).collect()
     }
 
     fn dropped_options(&self) -> Vec<Dropped> {
         let ignored = std::env::var(IGNORE_VARIABLE).unwrap_or_default();
-        dropped(&JvmOptions::current(), self.security_needs(), &ignored)
+        let has_bridge = matches!(bridge_jar(), Ok(Some(_)));
+        dropped(&JvmOptions::current(), self.security_needs(), &ignored, has_bridge)
     }
 }
 
-fn dropped(options: &JvmOptions, needs: Needs, ignored: &str) -> Vec<Dropped> {
+fn dropped(options: &JvmOptions, needs: Needs, ignored: &str, has_bridge: bool) -> Vec<Dropped> {
     let mut all = Vec::from_iter(trust_store(options, needs));
     let mut security = Vec::new();
     for (name, value) in options.properties() {
@@ -204,26 +207,61 @@ fn dropped(options: &JvmOptions, needs: Needs, ignored: &str) -> Vec<Dropped> {
         true => option,
         false => Dropped::new(option.name, Warning, "no controller listener has TLS or SASL"),
     }));
+    if !has_bridge {
+        all.extend(jmx_port(options));
+    }
     let jars = options.agents().map(|(jar, _)| jar).filter(|jar| !is_known_agent(jar));
     for name in jars.map(|jar| format!("-javaagent:{jar}")).chain(options.opaque().to_vec()) {
-        all.push(match name.starts_with("-agent") || name.starts_with("-javaagent") {
-            true if is_monitoring_agent(&name) => {
-                let consequence = "only a JVM runs agents, so its metrics and its port are missing; \
-                                   point monitoring and health checks at quorate.http.listener";
-                Dropped::new(name, Warning, consequence)
-            }
-            true => Dropped::new(name, Failure, "only a JVM runs agents"),
-            false => Dropped::new(name, Failure, "the options in its file are not read"),
-        });
+        all.extend(agent(name, has_bridge));
     }
     let parts = || ignored.split(',').map(str::trim).filter(|part| !part.is_empty());
     for option in &mut all {
         if option.stops_launcher() && parts().any(|part| option.name.contains(part)) {
-            *option =
-                Dropped::new(option.name.clone(), Warning, format!("{IGNORE_VARIABLE} names it"));
+            let mut consequence = format!("{IGNORE_VARIABLE} names it");
+            if has_bridge && option.name.starts_with("-javaagent") {
+                consequence += ", so it runs only in the JMX bridge";
+            }
+            *option = Dropped::new(option.name.clone(), Warning, consequence);
         }
     }
     all
+}
+
+/// This is only a warning, because many services open a port that nothing reads.
+fn jmx_port(options: &JvmOptions) -> Option<Dropped> {
+    let name = JMX_PORTS.iter().find(|name| options.get(name).is_some())?;
+    let consequence = format!(
+        "the JMX port is closed. Only controllers have OfflinePartitionsCount and \
+         ActiveControllerCount, so alerts on them go silent in tools that read this port, such as \
+         Datadog, Zabbix and OpenTelemetry. To keep the port under the launcher, set \
+         {BRIDGE_VARIABLE}=true; see \"JMX and Jolokia\" in the manual"
+    );
+    Some(Dropped::new(format!("-D{name}"), Warning, consequence))
+}
+
+/// Judges an agent, or a file of options. Returns `None` if the JMX bridge does the agent's work.
+fn agent(name: String, has_bridge: bool) -> Option<Dropped> {
+    let is_java = name.starts_with("-javaagent");
+    if !is_java && !name.starts_with("-agent") {
+        return Some(Dropped::new(name, Failure, "the options in its file are not read"));
+    }
+    // In the bridge, an agent that enforces something would not protect the node.
+    if !is_monitoring_agent(&name) {
+        return Some(Dropped::new(name, Failure, "only a JVM runs agents"));
+    }
+    if is_java && has_bridge {
+        return None;
+    }
+    let mut consequence = "only a JVM runs agents, so its metrics and its port are missing; point \
+                           monitoring and health checks at quorate.http.listener"
+        .to_owned();
+    if is_java {
+        consequence += &format!(
+            ", or set {BRIDGE_VARIABLE}=true to keep the agent under the launcher; see \"JMX and \
+             Jolokia\" in the manual"
+        );
+    }
+    Some(Dropped::new(name, Warning, consequence))
 }
 
 fn classify(option: String, name: &str, value: &str) -> Option<Dropped> {
@@ -312,7 +350,7 @@ fn printable(name: &str) -> &str {
 }
 
 /// Quorate takes over the exporter's work. Strimzi's agent reports only on brokers.
-fn is_known_agent(jar: &str) -> bool {
+pub(crate) fn is_known_agent(jar: &str) -> bool {
     let name = jar.rsplit('/').next().unwrap_or(jar);
     is_exporter_agent(jar) || name.starts_with("kafka-agent")
 }
@@ -332,7 +370,7 @@ mod tests {
 
     /// Returns each dropped option's name and impact, and whether the launcher refuses it.
     fn named(line: &str, needs: Needs, ignored: &str) -> Vec<(String, Impact, bool)> {
-        let all = dropped(&JvmOptions::from_words(line.split_whitespace()), needs, ignored);
+        let all = dropped(&JvmOptions::from_words(line.split_whitespace()), needs, ignored, false);
         assert!(all.iter().all(|option| !option.finding().text.contains("hunter2")), "{line}");
         all.iter().map(|it| (it.name.clone(), it.impact, it.stops_launcher())).collect()
     }
@@ -380,6 +418,17 @@ mod tests {
         let agents = named("-javaagent:a.jar=hunter2 -agentlib:jdwp=hunter2", ALL, "jdwp,");
         let expected = [("-javaagent:a.jar", Failure, true), ("-agentlib:jdwp", Warning, false)];
         assert_eq!(agents, expected.map(|(name, impact, stops)| (name.to_owned(), impact, stops)));
+    }
+
+    #[test]
+    fn the_bridge_replaces_the_jmx_port_and_only_the_monitoring_agents() {
+        let line = "-Dcom.sun.management.jmxremote.port=9999 -javaagent:jolokia.jar \
+            -javaagent:policy.jar -agentpath:pyroscope.so";
+        let impacts = Vec::from_iter(named(line, ALL, "").into_iter().map(|option| option.1));
+        assert_eq!(impacts, [Warning, Warning, Failure, Warning]);
+        let left = dropped(&JvmOptions::from_words(line.split_whitespace()), ALL, "", true);
+        let left = Vec::from_iter(left.iter().map(|option| option.name.as_str()));
+        assert_eq!(left, ["-javaagent:policy.jar", "-agentpath:pyroscope.so"]);
     }
 
     #[test]

@@ -21,7 +21,7 @@ use super::settings::{self, Surveyed};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The time after which the Raft thread counts as not responding.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const HISTORY_STEP_MS: u64 = 1000;
 const HISTORY_POINTS: usize = 300;
 /// The most voters that are reported.

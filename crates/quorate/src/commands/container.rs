@@ -61,6 +61,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
+    run::signals::survive_as_a_jvm();
     if args.run_options.iter().any(|option| option.starts_with("--override")) {
         return Err(Failure::new("--override would not apply to formatting")
             .next("use a KAFKA_* variable instead"));
@@ -150,7 +151,7 @@ fn may_create(config: &Config, cluster: &str, voters: &str) -> Result<bool, Fail
     if !matches!(voters, "static" | "standalone") {
         // The bootstrap servers may name only this node.
         let voters = quorate_offline::format::voters::parse(voters, config.default_listener())?;
-        if existence::exists_in_pool(config, cluster, &Vec::from_iter(voters.ids()))? {
+        if existence::exists_in_pool(config, cluster, &Vec::from_iter(voters.ids()), note)? {
             return Ok(false);
         }
         endpoints.extend(voters.iter().flat_map(|(_, voter)| voter.endpoints.values().cloned()));

@@ -8,7 +8,6 @@ use quorate_core::NodeId;
 use quorate_server::Config;
 
 use crate::failure::Failure;
-use crate::terminal::note;
 
 /// Surveys `servers` once. [`Action::Fail`] becomes the error.
 pub(super) fn decide(
@@ -35,6 +34,7 @@ pub(super) fn exists_in_pool(
     config: &Config,
     cluster: &str,
     voters: &[NodeId],
+    note: impl Fn(&str),
 ) -> Result<bool, Failure> {
     let (spares, mut is_first) = (config.spare_endpoints(voters), true);
     if spares.is_empty() {

@@ -1,26 +1,32 @@
 //! `quorate run`: a controller, from its configuration until it is told to stop.
 
-mod empty_voter;
+pub(crate) mod empty_voter;
 mod levels;
 mod logging;
 mod queue;
 mod repeats;
-mod signals;
+pub(crate) mod signals;
+mod state_dump;
 
 use std::path::PathBuf;
 
 use quorate_node::StopReason;
+use quorate_server::process::{BRIDGE_VARIABLE, bridge_jar};
 use quorate_server::{Config, Server, Workload};
 use tracing::{info, warn};
 
+pub(crate) use self::levels::ALWAYS;
 use self::levels::Levels;
+pub(crate) use self::state_dump::Started;
 use crate::failure::{Exit, Failure};
+use crate::log_file::LogFile;
 use crate::{counts, memory};
 
 /// Runs a controller until SIGTERM, SIGINT or SIGHUP.
 ///
 /// The directory must have been formatted by `quorate format` or by Kafka. Logs go to stderr; if it
-/// is blocked, lines are dropped and counted. A new leader logs `leader epoch=N`.
+/// is blocked, lines are dropped and counted. A new leader logs `leader epoch=N`. SIGQUIT logs
+/// the node's state.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -71,38 +77,62 @@ pub(crate) struct Args {
     counts_file: Option<PathBuf>,
 }
 
+impl Args {
+    /// Loads a configuration with which a node can run.
+    pub(crate) fn load(&self) -> Result<Config, Failure> {
+        let config = self.source.load()?;
+        config.check_can_run()?;
+        Ok(config)
+    }
+}
+
+/// The parts of the process that exist before the node, and that the node connects to.
+pub(crate) struct Context {
+    levels: Levels,
+    pub(crate) started: Started,
+}
+
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
+    signals::survive_as_a_jvm();
     if let Some(parent) = args.die_with_parent {
         die_with(parent)?;
     }
-    let config = args.source.load()?;
-    config.check_can_run()?;
-    run_logged(args, &config)
+    with_log(args, None, |context| {
+        let config = args.load()?;
+        if matches!(bridge_jar(), Ok(Some(_))) {
+            warn!(
+                "{BRIDGE_VARIABLE} has an effect only under the launcher, so no JMX port or Java \
+                 agent is served"
+            );
+        }
+        run_node(args, &config, context, || ())
+    })
 }
 
-/// Like [`run`], for a directory that a start script has formatted if it was empty.
-pub(crate) fn run_for_launcher(args: &Args, warning: Option<String>) -> Result<(), Failure> {
-    let mut config = args.source.load()?;
-    config.check_can_run()?;
-    config.check_jvm_options()?;
-    config.warnings.extend(warning);
-    config.guard_empty_voter();
-    empty_voter::join_existing_cluster(&mut config)?;
-    run_logged(args, &config)
+/// Starts the log and the response to SIGQUIT, and logs the failure of `work`.
+pub(crate) fn with_log(
+    args: &Args,
+    file: Option<LogFile>,
+    work: impl FnOnce(Context) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let (log, levels) = logging::Log::start(&args.log, args.log_format, file)?;
+    let started = Started::default();
+    log.finish(state_dump::start(started.clone()).and_then(|()| work(Context { levels, started })))
 }
 
-fn run_logged(args: &Args, config: &Config) -> Result<(), Failure> {
-    let (log, levels) = logging::Log::start(&args.log, args.log_format)?;
-    log.finish(run_node(args, config, levels))
-}
-
-fn run_node(args: &Args, config: &Config, levels: Levels) -> Result<(), Failure> {
+/// Runs the node until it stops. Calls `on_start` once its listeners are open.
+pub(crate) fn run_node(
+    args: &Args,
+    config: &Config,
+    context: Context,
+    on_start: impl FnOnce(),
+) -> Result<(), Failure> {
     for warning in &config.warnings {
         warn!("{warning}");
     }
     // The node has its own threads. This one only waits for signals.
     let runtime = runtime()?;
-    let stopped = runtime.block_on(serve(args, config, levels))?;
+    let stopped = runtime.block_on(serve(args, config, context, on_start))?;
     match stopped {
         StopReason::ShutDown => {
             info!("stopped");
@@ -131,10 +161,17 @@ pub(super) fn idle() -> Result<(), Failure> {
     stopped.map(drop).map_err(|error| internal(format!("cannot wait for a signal: {error}")))
 }
 
-async fn serve(args: &Args, config: &Config, levels: Levels) -> Result<StopReason, Failure> {
+async fn serve(
+    args: &Args,
+    config: &Config,
+    context: Context,
+    on_start: impl FnOnce(),
+) -> Result<StopReason, Failure> {
     let mut stop_signals = signals::StopSignals::install()
         .map_err(|error| internal(format!("cannot install signal handlers: {error}")))?;
-    let server = Server::start_with_loggers(config, disk(), Some(Box::new(levels)))?;
+    let server = Server::start_with_loggers(config, disk(), Some(Box::new(context.levels)))?;
+    context.started.get_or_init(|| server.inspector());
+    on_start();
     tokio::spawn(memory::resume_huge_pages(server.statistics()));
     if let Some(file) = &args.counts_file {
         tokio::spawn(counts::publish(file.clone(), server.statistics()));

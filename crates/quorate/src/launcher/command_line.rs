@@ -32,6 +32,7 @@ const WITHOUT_CLASS: [&str; 9] =
 pub(super) struct ServerCommand {
     /// Includes the options that Java takes from the environment and from argument files.
     pub(super) jvm_options: Vec<String>,
+    pub(super) class_path: Option<String>,
     pub(super) file: String,
     pub(super) overrides: Vec<(String, String)>,
 }
@@ -50,6 +51,7 @@ impl ServerCommand {
         words.reverse();
         // Argument files do not nest.
         let mut unexpanded = words.len();
+        let mut class_path = None;
         loop {
             let Some(word) = words.pop() else { return Ok(None) };
             let is_original = words.len() < unexpanded;
@@ -62,7 +64,12 @@ impl ServerCommand {
                     JvmOptions::split(&String::from_utf8_lossy(&content)).into_iter().rev(),
                 );
             } else if WITH_VALUE.contains(&&*word) {
-                words.pop();
+                let value = words.pop().unwrap_or_default();
+                if matches!(&*word, "-cp" | "-classpath" | "--class-path") {
+                    class_path = Some(value);
+                } else {
+                    jvm_options.push(format!("{word}={value}"));
+                }
             } else if WITHOUT_CLASS.contains(&&*word) {
                 return Ok(None);
             } else if word.starts_with('-') {
@@ -90,7 +97,7 @@ impl ServerCommand {
             let (key, value) = pair.split_once('=').unwrap_or((&pair, ""));
             overrides.push((key.to_owned(), value.to_owned()));
         }
-        Ok(Some(ServerCommand { jvm_options, file, overrides }))
+        Ok(Some(ServerCommand { jvm_options, class_path, file, overrides }))
     }
 }
 
@@ -134,6 +141,7 @@ mod tests {
             "-Dfrom=_JAVA_OPTIONS ",
         ];
         assert_eq!(command.jvm_options, expected);
+        assert_eq!(command.class_path.as_deref(), Some("lib"));
         assert_eq!(command.file, "f");
         assert_eq!(command.overrides, [("a".into(), "b=c".into()), ("d".into(), String::new())]);
 

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use crate::failure::Failure;
 
-const HOME_VARIABLE: &str = "QUORATE_JAVA_HOME";
+pub(super) const HOME_VARIABLE: &str = "QUORATE_JAVA_HOME";
 
 /// Counts the launchers above this one. A wrapper on `PATH` may run `$JAVA_HOME/bin/java` again.
 const DEPTH_VARIABLE: &str = "QUORATE_LAUNCHER_DEPTH";
@@ -36,7 +36,7 @@ pub(super) fn exec(arguments: &[OsString]) -> Failure {
     Failure::new(format!("cannot run {}: {error}", java.display())).next(next)
 }
 
-fn find() -> Result<PathBuf, String> {
+pub(super) fn find() -> Result<PathBuf, String> {
     let own = env::current_exe().ok().or_else(|| env::args_os().next().map(PathBuf::from));
     let identity = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
     let own = own.as_deref().and_then(identity);

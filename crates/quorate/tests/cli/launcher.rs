@@ -74,6 +74,22 @@ fn java_keeps_the_huge_page_setting_of_the_caller() {
 }
 
 #[test]
+fn java_gets_the_signal_dispositions_of_the_caller() {
+    let host = Host::new("while IFS= read -r line; do echo \"$line\"; done </proc/$$/status");
+    for trap in ["", "trap '' QUIT USR2 HUP;"] {
+        let masks = ["quorate", "jdk"].map(|home| {
+            let mut shell = Command::new("/bin/sh");
+            shell.args(["-c", &format!("{trap} exec {home}/bin/java -version")]);
+            let output = run(shell.current_dir(&host.0).env("PATH", "jdk/bin"), TIMEOUT).unwrap();
+            let is_mask = |line: &&str| line.starts_with("SigIgn") || line.starts_with("SigBlk");
+            success(&output).lines().filter(is_mask).collect::<String>()
+        });
+        assert!(masks[0].contains("SigIgn"));
+        assert_eq!(masks[0], masks[1]);
+    }
+}
+
+#[test]
 fn nothing_falls_back_to_java_and_the_launcher_never_runs_itself() {
     let host = Host::new("exec quorate/bin/java \"$@\"");
     fs::write(host.path("combined"), "process.roles=broker, controller\n").unwrap();

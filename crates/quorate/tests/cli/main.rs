@@ -32,6 +32,7 @@ mod repair;
 mod run;
 mod security;
 mod server;
+mod signals;
 mod snapshot;
 mod start_scripts;
 mod support;

@@ -59,7 +59,7 @@ pub(super) fn own_with(stage: &Stage, arguments: &[&str]) -> Result<Image> {
         let toolchain = stdout_of(Command::new("rustc").args(["--print", "sysroot"]))?;
         let cargo = env::var_os("CARGO_HOME").map(PathBuf::from);
         let cargo = cargo.or_else(|| Some(env::home_dir()?.join(".cargo"))).context("no home")?;
-        let mut mounts = system();
+        let mut mounts = system()?;
         mounts.push((toolchain.trim().into(), "/toolchain".into()));
         mounts.extend([(cargo, "/cargo".into()), (stage.binary.clone(), "/binary".into())]);
         let mut build = build("quorate");
@@ -85,6 +85,8 @@ pub(super) fn overlay(stage: &Stage, base: &Image) -> Result<Image> {
         }
         let licenses = image.root.join("opt/quorate/share/doc/quorate/third-party/glibc/LGPL-2.1");
         ensure!(licenses.exists(), "{} is missing", licenses.display());
+        let bridge = image.root.join("opt/quorate/share/quorate/jmx-bridge.jar");
+        ensure!(bridge.exists(), "{} is missing", bridge.display());
         Ok((image, String::new()))
     })
 }
@@ -101,9 +103,15 @@ pub(super) fn kafka() -> Result<Image> {
     let java = stdout_of(Command::new("sh").args(["-c", "command -v java"]))?;
     let java = Path::new(java.trim()).canonicalize()?;
     let jdk = java.ancestors().nth(2).context("java is not in a JDK")?;
-    let mut mounts = system();
+    let mut mounts = system()?;
     mounts.push((share(jdk, "jdk")?, JAVA_HOME.into()));
     mounts.push((share(&Release::installed(KAFKA)?.libs(), "jars")?, "/opt/kafka/libs".into()));
+    unpack("kafka", mounts)
+}
+
+fn system() -> Result<Vec<(PathBuf, PathBuf)>> {
+    let present = SYSTEM.into_iter().map(PathBuf::from).filter(|dir| dir.exists());
+    let mut mounts: Vec<_> = present.map(|dir| (dir.clone(), dir)).collect();
     // Debian's JDK links to its configuration there.
     for entry in fs::read_dir("/etc")? {
         let path = entry?.path();
@@ -111,12 +119,7 @@ pub(super) fn kafka() -> Result<Image> {
             mounts.push((path.clone(), path));
         }
     }
-    unpack("kafka", mounts)
-}
-
-fn system() -> Vec<(PathBuf, PathBuf)> {
-    let present = SYSTEM.into_iter().map(PathBuf::from).filter(|dir| dir.exists());
-    present.map(|dir| (dir.clone(), dir)).collect()
+    Ok(mounts)
 }
 
 fn context(name: &str) -> PathBuf {

@@ -265,21 +265,19 @@ pub(super) fn scrape(address: &str) -> Result<Scrape> {
 /// Requires the same names, labels and types, except for the documented gaps. Returns the number of
 /// shared series, and the documented gaps that do not occur.
 pub(super) fn compare(java: &Scrape, ours: &Scrape) -> Result<(usize, BTreeSet<String>)> {
-    let page = Page::read(&root().join("docs/reference/metrics.md"))?;
-    let gaps = page.blocks.iter().filter(|block| block.heading == "Metrics without a meaning");
-    let gaps: Vec<&str> = gaps.flat_map(|block| block.text.split_whitespace()).collect();
-    let mut unused: BTreeSet<String> = gaps.iter().map(|gap| (*gap).to_owned()).collect();
+    let gaps = documented_gaps()?;
+    let mut unused = BTreeSet::from_iter(gaps.clone());
     // Rules change the case and the separators, and Prometheus's client removes `_total`.
     let letters = |text: &str| text.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "");
     let mut missing = Vec::new();
     for series in java.keys().filter(|series| !ours.contains_key(*series)) {
         let name = letters(series.split('{').next().unwrap_or_default());
-        let is_gap = |gap: &&&str| {
+        let is_gap = |gap: &&String| {
             let gap = letters(&format!("kafka.server raft-channel-metrics {gap}"));
             gap.trim_end_matches("total") == name.trim_end_matches("total")
         };
         match gaps.iter().find(is_gap) {
-            Some(gap) => drop(unused.remove(*gap)),
+            Some(gap) => drop(unused.remove(gap)),
             None if REQUIRED.iter().any(|start| name.starts_with(start)) => missing.push(series),
             None => {}
         }
@@ -292,6 +290,13 @@ pub(super) fn compare(java: &Scrape, ours: &Scrape) -> Result<(usize, BTreeSet<S
     let count = ours.keys().filter(|series| series.starts_with("kafka_")).count();
     ensure!(count >= 10, "there are only {count} series");
     Ok((count, unused))
+}
+
+/// Lists the attributes of `raft-channel-metrics` that the manual calls absent.
+pub(super) fn documented_gaps() -> Result<Vec<String>> {
+    let page = Page::read(&root().join("docs/reference/metrics.md"))?;
+    let blocks = page.blocks.iter().filter(|block| block.heading == "Metrics without a meaning");
+    Ok(blocks.flat_map(|block| block.text.split_whitespace()).map(str::to_owned).collect())
 }
 
 fn select<'a>(scrape: &'a Scrape, part: &str) -> Result<Vec<(&'a String, &'a f64)>> {

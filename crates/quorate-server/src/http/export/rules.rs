@@ -8,7 +8,7 @@ use regex::{Captures, Regex};
 
 use super::object_name::ObjectName;
 use super::page::{Kind, Labels, Naming, Page, safe_name};
-use crate::http::metrics::mbean::{Measure, QUANTILES, Reading, Value};
+use crate::http::metrics::mbean::{Reading, Value};
 
 const MAX_OUTPUT_BYTES: usize = 16 << 20;
 
@@ -190,26 +190,9 @@ fn add(all: &[Series], naming: Naming, page: &mut Page) {
 
 /// Returns the MBean of a metric, and the attributes that the metric has in it.
 fn describe(reading: Reading) -> (ObjectName, Vec<(&'static str, Value)>) {
-    let Reading { group, name, tags, measure } = reading;
-    let mut properties = vec![("type".to_owned(), group.kind.to_owned())];
-    properties.extend(group.is_yammer.then(|| ("name".to_owned(), name.to_owned())));
-    properties.extend(tags.into_iter().map(|(key, value)| (key.to_owned(), value)));
-    let double = |(name, value)| (name, Value::Double(value));
-    let attributes = match measure {
-        Measure::Gauge(value) => vec![(if group.is_yammer { "Value" } else { name }, value)],
-        Measure::Meter { count, rates } => {
-            let names = ["MeanRate", "OneMinuteRate", "FiveMinuteRate", "FifteenMinuteRate"];
-            let rates = names.into_iter().zip(rates).map(double);
-            rates.chain([("Count", Value::Long(count))]).collect()
-        }
-        Measure::Distribution { count, sum, min, max, deviation, quantiles } => {
-            let mean = sum / count.max(1.0);
-            let summary = [("Min", min), ("Max", max), ("Mean", mean), ("StdDev", deviation)];
-            let all = QUANTILES.map(|(_, name)| name).into_iter().zip(quantiles).chain(summary);
-            all.map(double).chain([("Count", Value::Long(count))]).collect()
-        }
-    };
-    (ObjectName { domain: group.domain.to_owned(), properties, allows_more: false }, attributes)
+    let domain = reading.group.domain.to_owned();
+    let name = ObjectName { domain, properties: reading.properties(), allows_more: false };
+    (name, reading.attributes())
 }
 
 fn print(value: &Value) -> String {

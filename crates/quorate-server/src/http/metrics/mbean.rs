@@ -90,6 +90,39 @@ pub(in crate::http) struct Reading {
     pub(in crate::http) measure: Measure,
 }
 
+impl Reading {
+    /// Returns the properties of the MBean's object name, in Kafka's order.
+    pub(in crate::http) fn properties(&self) -> Vec<(String, String)> {
+        let mut properties = vec![("type".to_owned(), self.group.kind.to_owned())];
+        if self.group.is_yammer {
+            properties.push(("name".to_owned(), self.name.to_owned()));
+        }
+        properties.extend(self.tags.iter().map(|(key, value)| ((*key).to_owned(), value.clone())));
+        properties
+    }
+
+    /// Returns the MBean's attributes.
+    pub(in crate::http) fn attributes(self) -> Vec<(&'static str, Value)> {
+        let double = |(name, value)| (name, Value::Double(value));
+        match self.measure {
+            Measure::Gauge(value) => {
+                vec![(if self.group.is_yammer { "Value" } else { self.name }, value)]
+            }
+            Measure::Meter { count, rates } => {
+                let names = ["MeanRate", "OneMinuteRate", "FiveMinuteRate", "FifteenMinuteRate"];
+                let rates = names.into_iter().zip(rates).map(double);
+                rates.chain([("Count", Value::Long(count))]).collect()
+            }
+            Measure::Distribution { count, sum, min, max, deviation, quantiles } => {
+                let mean = sum / count.max(1.0);
+                let summary = [("Min", min), ("Max", max), ("Mean", mean), ("StdDev", deviation)];
+                let all = QUANTILES.map(|(_, name)| name).into_iter().zip(quantiles).chain(summary);
+                all.map(double).chain([("Count", Value::Long(count))]).collect()
+            }
+        }
+    }
+}
+
 #[derive(Debug, PartialEq)]
 pub(in crate::http) enum Measure {
     Gauge(Value),

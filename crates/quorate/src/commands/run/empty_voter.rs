@@ -7,10 +7,10 @@ use quorate_admin::existence::{Action, Mode};
 use quorate_core::NodeId;
 use quorate_server::Config;
 use quorate_storage::{LOG_DIR, RealFs, meta_properties, repair};
+use tracing::warn;
 
 use crate::commands::existence;
 use crate::failure::{Exit, Failure};
-use crate::terminal::note;
 
 /// The wait for silent bootstrap servers. It has an end, because in a new cluster they may start
 /// only once this node is healthy.
@@ -21,10 +21,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// same applies to one of several initial voters, if there are spares.
 ///
 /// `kafka-storage format --standalone` stays in the script of a node whose quorum has since grown.
-pub(super) fn join_existing_cluster(config: &mut Config) -> Result<(), Failure> {
+pub(crate) fn join_existing_cluster(config: &mut Config) -> Result<(), Failure> {
     let Some((cluster, voters)) = empty_voter(config) else { return Ok(()) };
     if voters.len() > 1 {
-        let exists = existence::exists_in_pool(config, &cluster, &voters)?;
+        let exists = existence::exists_in_pool(config, &cluster, &voters, |text| warn!("{text}"))?;
         return if exists { begin_repair(config) } else { Ok(()) };
     }
     let started = Instant::now();
@@ -33,9 +33,7 @@ pub(super) fn join_existing_cluster(config: &mut Config) -> Result<(), Failure> 
     let mut decision = decide()?;
     if decision.action == Action::Wait {
         let (seconds, silent) = (MAX_WAIT.as_secs(), decision.addresses());
-        note(&format!(
-            "This sole voter is empty: waiting {seconds} s for the bootstrap servers {silent}."
-        ));
+        warn!("This sole voter is empty: waiting {seconds} s for the bootstrap servers {silent}.");
     }
     while decision.action == Action::Wait && started.elapsed() < MAX_WAIT {
         thread::sleep(RETRY_INTERVAL);

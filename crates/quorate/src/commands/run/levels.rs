@@ -9,6 +9,9 @@ use tracing_subscriber::EnvFilter;
 
 const ROOT: &str = "root";
 
+/// The target of the lines that somebody waits for. No filter hides them.
+pub(crate) const ALWAYS: &str = "quorate::process";
+
 /// The loggers that exist even if `--log` does not name them.
 const LOGGERS: [&str; 10] = [
     ROOT,
@@ -59,7 +62,8 @@ impl Levels {
             DECISIONS => Some(format!("{name}={}", self.effective(name))),
             _ => level.map(|level| format!("{name}={level}")),
         });
-        let directives: Vec<_> = directives.chain(self.fixed.iter().cloned()).collect();
+        let mut directives: Vec<_> = directives.chain(self.fixed.iter().cloned()).collect();
+        directives.push(format!("{ALWAYS}=info"));
         (self.install)(EnvFilter::new(directives.join(",")));
     }
 

@@ -1,11 +1,11 @@
-//! The log on stderr, as text or JSON. Logging never blocks or stops the node, and text from
-//! outside can neither start a line nor control a terminal.
+//! The log on stderr and in `server.log`, as text or JSON. Logging never blocks or stops the
+//! node, and text from outside can neither start a line nor control a terminal.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, IsTerminal as _};
 use std::sync::Arc;
-use std::time::Duration;
-use std::{fmt, panic, process};
+use std::time::{Duration, Instant};
+use std::{fmt, iter, panic, process};
 
 use quorate_rpc::audit::{CHANGES, DECISIONS};
 use tracing::level_filters::LevelFilter;
@@ -19,8 +19,9 @@ use super::levels::Levels;
 use super::queue::{Kind, Queue};
 use super::repeats::Limited;
 use crate::failure::{Exit, Failure};
+use crate::log_file::LogFile;
 
-/// How long the process waits at exit for stderr to accept the last lines.
+/// How long the process waits at exit for the outputs to accept the last lines.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The target of the warning about dropped lines, which can be audit lines.
@@ -38,37 +39,32 @@ pub(crate) enum Format {
 /// The running log.
 #[derive(Clone)]
 pub(super) struct Log {
-    queue: Arc<Queue>,
+    /// One for each output, so that an output that blocks does not hold up the other.
+    queues: Vec<Arc<Queue>>,
     format: Format,
 }
 
 impl Log {
     /// Starts logging, and makes a panic on any thread exit with [`Exit::Internal`].
-    pub(super) fn start(level: &str, format: Format) -> Result<(Log, Levels), Failure> {
-        let filter = parse_filter(level).map_err(|reason| {
-            Failure::new(format!("invalid --log or QUORATE_LOG value {level:?}: {reason}")).next(
-                "use error, warn, info, debug or trace, or filters such as info,quorate_node=debug",
-            )
-        })?;
-        let report = |total| {
-            const MESSAGE: &str = "log lines were dropped because stderr was blocked or failing";
-            // A filter that passes only audit lines must not hide their loss.
-            if tracing::enabled!(Level::WARN) {
-                tracing::warn!(target: LOST_LINES, total, "{MESSAGE}");
-            } else if tracing::enabled!(target: CHANGES, Level::WARN) {
-                tracing::warn!(target: CHANGES, total, "{MESSAGE}");
-            } else {
-                tracing::warn!(target: DECISIONS, total, "{MESSAGE}");
-            }
-        };
-        let queue = Queue::start(crate::log_file::Stderr, report)
+    pub(super) fn start(
+        level: &str,
+        format: Format,
+        file: Option<LogFile>,
+    ) -> Result<(Log, Levels), Failure> {
+        let is_terminal = io::stderr().is_terminal() && file.is_none();
+        let queues = start_queues(file)
             .map_err(|error| super::internal(format!("cannot start the log thread: {error}")))?;
-        let log = Log { queue, format };
+        let log = Log { queues, format };
+        let filter = parse_filter(level).map_err(|reason| {
+            log.fail(Failure::new(format!("invalid --log or QUORATE_LOG value {level:?}: {reason}")).next(
+                "use error, warn, info, debug or trace, or filters such as info,quorate_node=debug",
+            ))
+        })?;
         let builder = tracing_subscriber::fmt().log_internal_errors(false).with_env_filter(filter);
         let builder = builder.with_writer(log.clone());
         let levels = match format {
             Format::Text => {
-                let builder = builder.with_ansi(io::stderr().is_terminal());
+                let builder = builder.with_ansi(is_terminal);
                 let builder = builder.fmt_fields(EscapedFields);
                 let builder =
                     builder.map_event_format(|it| Limited::new(it, format)).with_filter_reloading();
@@ -89,32 +85,72 @@ impl Log {
         Ok((log, levels))
     }
 
-    /// Writes the remaining lines and the failure, if any. The returned failure has no message,
-    /// because printing it directly could block.
+    /// Writes the remaining lines and the failure, if any.
     pub(super) fn finish(self, result: Result<(), Failure>) -> Result<(), Failure> {
-        let result = result.map_err(|failure| {
-            self.queue.push(Kind::General, format!("{failure}\n"));
-            Failure::new("").exit(failure.exit)
-        });
-        self.queue.flush(FLUSH_TIMEOUT);
-        result
+        result.map_err(|failure| self.fail(failure))?;
+        self.flush(FLUSH_TIMEOUT);
+        Ok(())
+    }
+
+    /// Logs a failure, and returns it without its message, because printing it could block.
+    fn fail(&self, failure: Failure) -> Failure {
+        self.push(Kind::General, format!("{failure}\n"));
+        self.flush(FLUSH_TIMEOUT);
+        Failure::new("").exit(failure.exit)
+    }
+
+    fn push(&self, kind: Kind, line: String) {
+        let copies = iter::repeat_n(line, self.queues.len());
+        for (queue, line) in self.queues.iter().zip(copies) {
+            queue.push(kind, line);
+        }
+    }
+
+    fn flush(&self, timeout: Duration) {
+        let deadline = Instant::now() + timeout;
+        for queue in &self.queues {
+            queue.flush(deadline.saturating_duration_since(Instant::now()));
+        }
     }
 
     fn exit_on_panic(&self) {
-        let queue = self.queue.clone();
+        let log = self.clone();
         panic::set_hook(Box::new(move |panic| {
             let message = escape(&panic.to_string());
-            queue.push(
+            log.push(
                 Kind::General,
                 format!("error: internal error, please report it: {message}\n"),
             );
             let backtrace = Backtrace::capture();
             if backtrace.status() == BacktraceStatus::Captured {
-                queue.push(Kind::General, format!("{backtrace}\n"));
+                log.push(Kind::General, format!("{backtrace}\n"));
             }
-            queue.flush(FLUSH_TIMEOUT);
+            log.flush(FLUSH_TIMEOUT);
             process::exit(Exit::Internal as i32);
         }));
+    }
+}
+
+fn start_queues(file: Option<LogFile>) -> io::Result<Vec<Arc<Queue>>> {
+    let mut queues = Vec::new();
+    if !file.as_ref().is_some_and(LogFile::replaces_stderr) {
+        queues.push(Queue::start(io::stderr(), |total| report_loss("stderr", total))?);
+    }
+    if let Some(file) = file {
+        queues.push(Queue::start(file, |total| report_loss("server.log", total))?);
+    }
+    Ok(queues)
+}
+
+fn report_loss(output: &str, total: usize) {
+    let message = format!("log lines were dropped because {output} was blocked or failing");
+    // A filter that passes only audit lines must not hide their loss.
+    if tracing::enabled!(Level::WARN) {
+        tracing::warn!(target: LOST_LINES, total, "{message}");
+    } else if tracing::enabled!(target: CHANGES, Level::WARN) {
+        tracing::warn!(target: CHANGES, total, "{message}");
+    } else {
+        tracing::warn!(target: DECISIONS, total, "{message}");
     }
 }
 
@@ -146,7 +182,7 @@ pub(super) struct Line<'a> {
 impl io::Write for Line<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let line = String::from_utf8_lossy(bytes);
-        self.log.queue.push(
+        self.log.push(
             self.kind,
             match self.log.format {
                 // Its fields are already escaped, and its own colours must stay.
@@ -215,7 +251,7 @@ mod tests {
         const CHILD: &str = "QUORATE_TEST_LOG_FORMAT";
         let text = "a\nINFO forged\r\x1b[31m\x7f\u{9b}\u{2028}\u{202e}z";
         if let Ok(format) = env::var(CHILD) {
-            Log::start("info", Format::from_str(&format, false).unwrap()).unwrap();
+            Log::start("info", Format::from_str(&format, false).unwrap(), None).unwrap();
             let _span = tracing::info_span!("span", %text).entered();
             tracing::warn!(%text, plain = text, "{text}");
             thread::spawn(move || panic!("{text}")).join().unwrap();
@@ -240,7 +276,8 @@ mod tests {
     fn repeats_are_limited_but_audit_lines_and_distinct_events_are_not() {
         const CHILD: &str = "QUORATE_TEST_LOG_FORMAT";
         if let Ok(format) = env::var(CHILD) {
-            let (log, _) = Log::start("info", Format::from_str(&format, false).unwrap()).unwrap();
+            let (log, _) =
+                Log::start("info", Format::from_str(&format, false).unwrap(), None).unwrap();
             for n in 1..=300 {
                 tracing::warn!(target: "node", peer = n / 300, "identical");
                 tracing::error!(target: "node", "varying at {n}");
@@ -248,7 +285,7 @@ mod tests {
                 tracing::warn!(target: "node", principal = "User:admin", "forced");
                 tracing::warn!(target: CHANGES, "changing");
             }
-            return log.queue.flush(Duration::from_secs(60));
+            return log.flush(Duration::from_secs(60));
         }
         for (format, end) in [("text", " suppressed=289\n"), ("json", ",\"suppressed\":289}\n")] {
             let mut child = process::Command::new(env::current_exe().unwrap());

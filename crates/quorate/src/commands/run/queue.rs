@@ -1,4 +1,4 @@
-//! A bounded queue between the threads that log and the thread that writes to stderr.
+//! A bounded queue between the threads that log and the thread that writes to one output.
 
 use std::io::{self, Write};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};

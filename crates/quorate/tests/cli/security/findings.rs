@@ -188,3 +188,44 @@ fn the_migration_check_and_the_launcher_agree_on_every_agent() {
         assert!(log.contains(agent) && report.to_string().contains(agent), "{log}");
     }
 }
+
+#[test]
+fn the_migration_check_names_every_change_that_the_launcher_logs() {
+    let dir = tempfile::tempdir().unwrap();
+    let java = dir.path().join("java");
+    std::os::unix::fs::symlink(BINARY, &java).unwrap();
+    let jar = dir.path().join("bridge.jar");
+    std::fs::write(&jar, "").unwrap();
+    let port = "-Dcom.sun.management.jmxremote.port=9999";
+    for (bridge, expected) in [
+        ("", "the JMX port is closed"),
+        ("yes please", "write true, false or the path"),
+        ("/absent.jar", "there is no file /absent.jar"),
+        (jar.to_str().unwrap(), "the JMX bridge serves the JMX port"),
+    ] {
+        let home = Home::formatted("");
+        let variables = [("JMX_PORT", "9999"), ("QUORATE_JMX_BRIDGE", bridge)];
+        let (output, report) = check(&home, "migrate", &variables);
+        let text = report.to_string();
+        assert!(output.status.success() && text.contains(expected), "{report:#}");
+        assert!(text.contains("pgrep -f kafka.Kafka") && text.contains("controller.log"));
+
+        // Without a Java, the bridge opens no port.
+        let mut launcher = Command::new(&java);
+        launcher.args([port, "kafka.Kafka", &home.config()]).envs(variables);
+        launcher.env("QUORATE_JAVA_HOME", dir.path().join("absent"));
+        let _node = Process::start("node", &mut launcher, &home.node.log()).unwrap();
+        home.wait_for(LEADER);
+        for warning in report["warnings"].as_array().unwrap() {
+            let message = warning["message"].as_str().unwrap();
+            let is_about_the_quorum = message.contains("fewer than three voters");
+            assert!(is_about_the_quorum || home.log().contains(message), "{message}");
+        }
+        if expected.contains("serves") {
+            home.wait_for("the JMX bridge is not running");
+        }
+    }
+    let defaults = "-Dcom.sun.management.jmxremote=true -Dcom.sun.management.jmxremote.ssl=false";
+    let (_, report) = check(&Home::formatted(""), "migrate", &[("KAFKA_JMX_OPTS", defaults)]);
+    assert!(!report.to_string().contains("JMX"), "{report:#}");
+}

@@ -13,7 +13,7 @@ use quorate_testkit::{
     End, NodeSpec, ProcessCluster, Release, TIMEOUT, free_port, stdout_of, wait_for,
 };
 use quorate_wire::metadata::MetadataRecord;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::view::View;
 use super::{AUTHORIZER, Quorum, finish, migrate_check, wait_until_healthy};
@@ -153,7 +153,14 @@ impl<'a> Run<'a> {
         if node.is_java() {
             let (is_ready, report) = migrate_check(self.binary, node, &[])?;
             let kind = format!("{:?}", self.quorum).to_lowercase();
-            let found = json!([report["quorum"], report["voters"], report["warnings"]]);
+            // Every migration changes the log, and what the JDK's tools see.
+            let is_usual = |warning: &&Value| {
+                let message = warning["message"].as_str().unwrap_or_default();
+                message.starts_with("Quorate logs") || message.starts_with("jps")
+            };
+            let warnings = report["warnings"].as_array().into_iter().flatten();
+            let others = Vec::from_iter(warnings.filter(|warning| !is_usual(warning)));
+            let found = json!([report["quorum"], report["voters"], others]);
             ensure!(is_ready && found == json!([kind, CONTROLLERS, []]), "migrate check: {report}");
         }
         self.cluster.end(id, End::Terminate)?;
