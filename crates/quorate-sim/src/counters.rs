@@ -227,6 +227,7 @@ counters! {
     DiskFilled "incidents: another program fills a disk";
     FalseEvidence "accepted: running broker fenced early";
     SlowDiskFenced "accepted: broker with a very slow disk fenced";
+    RecoveringFenced "accepted: broker fenced just after its stall";
     FollowersFailed "accepted: leader blamed for its followers";
     HiddenAtStop "accepted: stop beside a hidden fault";
     HiddenFromVerdict "accepted: harm without a symptom";

@@ -37,8 +37,14 @@ impl Cluster {
             return "fences early the running";
         }
         let faults = Vec::from_iter(run.faults.of_broker(index, decided_at));
+        // After a stall, the offset stands still until the broker has applied all that it missed.
+        let is_recovering = truth.stuck.start_if_held_after(decided_at).is_some_and(|since| {
+            run.faults.of_broker(index, since).any(|fault| fault.stops_metadata())
+        });
         if faults.iter().any(|fault| fault.stops_metadata()) {
             self.count(Extra::FencedAsStalled);
+        } else if is_recovering {
+            self.count(Extra::RecoveringFenced);
         } else if faults.contains(&BrokerFault::SlowDisk) {
             self.count(Extra::SlowDiskFenced);
         } else {

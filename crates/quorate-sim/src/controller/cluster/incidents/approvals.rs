@@ -1,6 +1,6 @@
 //! The judge of approvals. After a stop that `can-stop` has approved, and with no further fault, no
-//! partition loses its writes beyond what the command has announced. In a cluster that nothing has
-//! disturbed, the command approves.
+//! partition of that broker loses its writes beyond what the command has announced. In a cluster that
+//! nothing has disturbed, the command approves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,8 +34,12 @@ impl Cluster {
         let announced =
             announced.filter_map(|own| Some((model.topic_id(&own.topic)?, own.partition)));
         let announced = BTreeSet::from_iter(announced);
+        // Another broker's older fault can still end the writes of a partition that has no replica
+        // here. No refusal would have prevented that.
+        let hosted = model.partitions.iter();
+        let hosted = hosted.filter(|(_, state)| state.replicas.contains(&broker_id(broker)));
         let writable =
-            model.partitions.keys().filter(|key| !run.truth.unwritable.contains_key(key));
+            hosted.map(|(key, _)| key).filter(|key| !run.truth.unwritable.contains_key(key));
         let partitions = writable.filter(|key| !announced.contains(key)).map(|key| (*key, 0));
         let visible_since = self.now.saturating_sub(run.timers().notice());
         let hidden = (0..self.brokers.len()).filter(|index| {

@@ -19,12 +19,14 @@ pub(super) struct Spell {
     pub(super) since: Option<Micros>,
     /// The last time at which it held.
     last: Option<Micros>,
+    /// The start of the period that includes `last`.
+    began: Micros,
 }
 
 impl Spell {
     fn update(&mut self, now: Micros, holds: bool) {
         if holds {
-            self.since.get_or_insert(now);
+            self.began = *self.since.get_or_insert(now);
             self.last = Some(now);
         } else {
             self.since = None;
@@ -37,6 +39,11 @@ impl Spell {
 
     pub(super) fn has_held_after(self, time: Micros) -> bool {
         self.last.is_some_and(|last| last >= time)
+    }
+
+    /// Returns the start of its latest period, if that has lasted until `time`.
+    pub(super) fn start_if_held_after(self, time: Micros) -> Option<Micros> {
+        self.has_held_after(time).then_some(self.began)
     }
 }
 
