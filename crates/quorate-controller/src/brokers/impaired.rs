@@ -139,6 +139,13 @@ impl Brokers {
         }
     }
 
+    /// Records that some of a leader's partitions have regained their minimum ISR.
+    pub(crate) fn on_writable_again(&mut self, turn: &Turn<'_, '_>, leader: i32, partitions: u64) {
+        if let Some(progress) = self.impairments.progress.get_mut(&leader) {
+            progress.on_writable_again(turn, partitions);
+        }
+    }
+
     /// Whether a follower should take over from a leader that proposes an ISR of only itself.
     /// `has_begun` says that an earlier entry of the same request has led to a handover.
     pub(crate) fn should_hand_over(

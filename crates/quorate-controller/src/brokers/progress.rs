@@ -68,6 +68,9 @@ pub(super) struct Progress {
     steady_since: Instant,
     /// Until then, its followers can be busy with the leaderships that have kept it busy.
     followers_busy_until: Instant,
+    /// The number of its partitions that have regained their minimum ISR, and since when it counts.
+    writable_again: u64,
+    writable_again_since: Instant,
     /// Each leader's latest removal of this broker from an ISR.
     pub(super) drops: BTreeMap<i32, (Instant, PartitionId)>,
 }
@@ -101,6 +104,8 @@ impl Progress {
             unchanged_since: None,
             steady_since: turn.now(),
             followers_busy_until: Instant::default(),
+            writable_again: 0,
+            writable_again_since: turn.now(),
             drops: BTreeMap::new(),
         }
     }
@@ -150,6 +155,23 @@ impl Progress {
         let has_much_work = self.allowance >= turn.config.broker_session_timeout + replica_lag;
         if has_much_work && self.lag() > tolerance(turn.config) {
             self.followers_busy_until = now + FOLLOWERS_WORK * replica_lag;
+        }
+    }
+
+    /// A follower syncs for a new leader epoch at the epoch's first message. A partition below its
+    /// minimum ISR can have had none, so that this work begins only now, for all of them at once.
+    pub(super) fn on_writable_again(&mut self, turn: &Turn<'_, '_>, partitions: u64) {
+        let replica_lag = turn.config.replica_lag;
+        let work_ends = turn.now() + FOLLOWERS_WORK * replica_lag;
+        if turn.now().since(self.writable_again_since) > FOLLOWERS_WORK * replica_lag {
+            self.writable_again = 0;
+        }
+        if self.writable_again == 0 {
+            self.writable_again_since = turn.now();
+        }
+        self.writable_again += partitions;
+        if time_for(self.writable_again) >= replica_lag {
+            self.followers_busy_until = work_ends;
         }
     }
 

@@ -63,6 +63,7 @@ impl PendingAlteration {
         let mut updater = Updater::new(turn, brokers.removals());
         let (mut changed, mut dropped, mut successors) =
             (BTreeSet::new(), BTreeMap::new(), BTreeSet::new());
+        let mut writable_again = 0;
         for _ in 0..turn.config().step_partitions.max(1) {
             let Some(topic) = request.topics.get(self.topics.len()) else { break };
             if let Some(entry) = topic.partitions.get(self.partitions.len()) {
@@ -88,6 +89,10 @@ impl PendingAlteration {
                             }
                             let followers = partition.isr().iter().filter(|it| !isr.contains(it));
                             dropped.extend(followers.map(|follower| (*follower, id)));
+                            let added = partition.isr().len() + 1..=isr.len();
+                            if !added.is_empty() && added.contains(&updater.min_isr(partition)) {
+                                writable_again += 1;
+                            }
                             alter(&mut updater, &mut changed, partition, entry, &isr)
                         }),
                 };
@@ -113,6 +118,9 @@ impl PendingAlteration {
         brokers.append(turn, records)?;
         for (follower, partition) in dropped {
             brokers.on_dropped(turn.now(), request.broker_id, follower, partition);
+        }
+        if writable_again > 0 {
+            brokers.on_writable_again(turn, request.broker_id, writable_again);
         }
         if !successors.is_empty() {
             brokers.on_isolated(turn, request.broker_id, successors);

@@ -237,6 +237,29 @@ fn a_shrink_is_accepted_soon_after_the_leader_has_long_been_busy() {
 }
 
 #[test]
+fn a_shrink_is_accepted_soon_after_many_partitions_have_regained_their_minimum_isr() {
+    for (partitions, isr, rested, is_replaced) in [
+        (150, &[1][..], 85, false),
+        (150, &[1], 95, true),
+        (149, &[1], 35, true),
+        (150, &[1, 2], 35, true),
+    ] {
+        let mut cluster = Cluster::with(33, true, |config| {
+            config.max_idle_interval = Duration::from_secs(1);
+            assert!(config.set("quorate.broker.impaired.failover.enable", "true").unwrap());
+        });
+        cluster.create(2, vec![partition(&[1, 2, 3], isr); partitions]);
+        cluster.pass(31, &ALL);
+        for index in (0..).take(partitions) {
+            assert_eq!(cluster.alter(index, &[1, 2, 3]).isr, [1, 2, 3]);
+        }
+        cluster.pass(rested, &ALL);
+        let response = cluster.alter(0, &[1]);
+        assert_eq!(response.error_code == NEW_LEADER_ELECTED, is_replaced, "{partitions} {rested}");
+    }
+}
+
+#[test]
 fn a_leader_is_blamed_only_if_it_alone_has_dropped_its_followers() {
     let cluster = &mut cluster(false);
     assert_eq!(cluster.alter(0, &[1]).isr, [1]);
