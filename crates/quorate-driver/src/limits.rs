@@ -7,7 +7,7 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Limits {
-    /// Bytes of durable batches kept in memory.
+    /// The memory for durable batches, including about 200 bytes for each.
     pub tail_bytes: usize,
     /// Bytes of batches queued for the state machine. It reads the rest from disk.
     pub apply_queue_bytes: usize,

@@ -21,8 +21,8 @@ pub struct NodeConfig {
     pub listeners: Vec<ListenerConfig>,
     /// The connection and memory limits of the listeners.
     pub limits: Limits,
-    /// The size of the in-memory cache of recent batches. Batches that are not yet durable stay in
-    /// memory in addition.
+    /// The memory of the cache of recent batches, including about 200 bytes for each. Batches that are
+    /// not yet durable stay in memory in addition.
     pub tail_bytes: usize,
     /// The number of appends that may wait for the driver. Further appends fail with `QueueFull`.
     pub max_waiting_proposals: usize,

@@ -1,7 +1,7 @@
 //! The end of the log in memory, owned by the driver.
 //!
-//! Holds the very bytes that went to the disk: everything that is not durable yet, so that nobody reads
-//! what is still on its way, and the most recent batches beyond that.
+//! It holds every batch that is not durable yet, so that no read meets an unfinished write, and the
+//! most recent batches beyond that.
 
 use std::collections::VecDeque;
 
@@ -11,6 +11,14 @@ use quorate_core::io::WriteId;
 
 use crate::commit::EncodedBatch;
 
+/// The size below which a batch is copied. A small batch from a leader is a slice of a connection's
+/// buffer of this size, and would keep all of it alive. A larger one fills most of its buffer.
+const SMALL_BATCH_BYTES: usize = 4 << 10;
+
+/// The memory that a batch needs besides its bytes: its entry in a queue that can be half empty, and
+/// its allocation's header and padding.
+const BATCH_OVERHEAD: usize = 2 * size_of::<(WriteId, EncodedBatch)>() + 48;
+
 /// The most recent batches of the log.
 #[derive(Debug)]
 pub struct Tail {
@@ -18,7 +26,7 @@ pub struct Tail {
     /// Where the log ends.
     end: Offset,
     bytes: usize,
-    /// How many bytes of durable batches stay.
+    /// The memory that durable batches may use.
     keep_bytes: usize,
     durable: WriteId,
 }
@@ -35,8 +43,8 @@ pub enum TailRead {
 }
 
 impl Tail {
-    /// Starts from a durable log with this end offset. The byte limit applies to batches that are
-    /// kept in memory after they become durable.
+    /// Starts from a durable log with this end offset. The byte limit applies to the memory of the
+    /// batches that are kept after they become durable, which includes about 200 bytes for each.
     pub fn new(log_end: Offset, keep_bytes: usize) -> Tail {
         Tail {
             batches: VecDeque::new(),
@@ -48,8 +56,11 @@ impl Tail {
     }
 
     /// Adds the batch of a write that was submitted. Its base must be the log end.
-    pub fn append(&mut self, write: WriteId, batch: EncodedBatch) {
+    pub fn append(&mut self, write: WriteId, mut batch: EncodedBatch) {
         assert_eq!(batch.base, self.end, "a batch is appended at the log end");
+        if batch.bytes.len() < SMALL_BATCH_BYTES {
+            batch.bytes = Bytes::copy_from_slice(&batch.bytes);
+        }
         self.end = batch.end;
         self.bytes += batch.bytes.len();
         self.batches.push_back((write, batch));
@@ -124,10 +135,14 @@ impl Tail {
         self.bytes
     }
 
+    fn memory(&self) -> usize {
+        self.bytes + self.batches.len() * BATCH_OVERHEAD
+    }
+
     fn shrink(&mut self) {
         while let Some((write, first)) = self.batches.front()
             && *write <= self.durable
-            && self.bytes - first.bytes.len() >= self.keep_bytes
+            && self.memory() - first.bytes.len() - BATCH_OVERHEAD >= self.keep_bytes
         {
             self.bytes -= first.bytes.len();
             self.batches.pop_front();
@@ -160,7 +175,7 @@ mod tests {
 
     #[test]
     fn keeps_what_is_not_durable_and_some_of_the_rest() {
-        let mut tail = Tail::new(Offset(10), 100);
+        let mut tail = Tail::new(Offset(10), 100 + BATCH_OVERHEAD);
         for i in 0..5u32 {
             let base = 10 + 2 * i64::from(i);
             tail.append(WriteId(u64::from(i) + 1), batch(base, base + 2, 60));
@@ -172,6 +187,35 @@ mod tests {
         assert_eq!(tail.bytes(), 120, "a hundred bytes stay");
         assert_eq!(tail.read(Offset(15), Offset(20), 1000), TailRead::Cold);
         assert_eq!(hot(&tail, 16, 20, 1000), [60, 60]);
+    }
+
+    #[test]
+    fn a_small_batch_does_not_keep_its_buffer_alive() {
+        for (len, is_copied) in
+            [(72, true), (SMALL_BATCH_BYTES - 1, true), (SMALL_BATCH_BYTES, false)]
+        {
+            let buffer = Bytes::from(vec![7; 2 * SMALL_BATCH_BYTES]);
+            let mut tail = Tail::new(Offset(0), 1 << 20);
+            tail.append(WriteId(1), EncodedBatch { bytes: buffer.slice(..len), ..batch(0, 1, 0) });
+            assert_eq!(buffer.is_unique(), is_copied, "{len}");
+            assert_eq!(
+                tail.read(Offset(0), Offset(1), 0),
+                TailRead::Hot(vec![buffer.slice(..len)])
+            );
+        }
+    }
+
+    #[test]
+    fn the_limit_covers_the_queue_of_many_small_batches() {
+        let (limit, len) = (1 << 20, 72);
+        let mut tail = Tail::new(Offset(0), limit);
+        for write in 1..=50_000u32 {
+            tail.append(WriteId(write.into()), batch(i64::from(write) - 1, write.into(), len));
+            tail.durable(WriteId(write.into()));
+        }
+        let queue = tail.batches.capacity() * size_of::<(WriteId, EncodedBatch)>();
+        assert!(queue + tail.bytes() <= limit, "{queue} + {}", tail.bytes());
+        assert!(tail.bytes() > limit / 4, "{}", tail.bytes());
     }
 
     #[test]
