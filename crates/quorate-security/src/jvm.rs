@@ -127,7 +127,13 @@ impl JvmOptions {
         options
     }
 
-    /// Splits an argument file, or one of the JVM's own variables, into words.
+    /// Splits one of the JVM's own variables into words.
+    #[doc(hidden)]
+    pub fn split_variable(text: &str) -> Vec<String> {
+        words::split_variable(text)
+    }
+
+    /// Splits an argument file into words.
     #[doc(hidden)]
     pub fn split(text: &str) -> Vec<String> {
         words::split(text)

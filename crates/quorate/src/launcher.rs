@@ -11,6 +11,7 @@ use std::path::Path;
 use std::{env, fs, thread};
 
 use clap::Parser;
+use quorate_offline::Problem;
 use quorate_security::JvmOptions;
 use quorate_server::Config;
 use rustix::fs::fstat;
@@ -28,6 +29,20 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Tells whether the program was started under the name `java`.
 pub(crate) fn is_active() -> bool {
     env::args_os().next().is_some_and(|name| Path::new(&name).ends_with("java"))
+}
+
+/// Returns the reason why the JMX bridge, if it is turned on, would find no Java.
+pub(crate) fn check_java_for_bridge() -> Option<Problem> {
+    quorate_server::process::bridge_jar().ok()??;
+    let reason = match real_java::find() {
+        Ok(java) if java.is_file() => return None,
+        Ok(java) => format!("there is no file {}", java.display()),
+        Err(reason) => reason,
+    };
+    Some(Problem {
+        message: format!("the JMX bridge would not start: {reason}"),
+        next_step: format!("set {} to the directory of a JRE", real_java::HOME_VARIABLE),
+    })
 }
 
 /// Runs the controller, or replaces this process with Java.

@@ -96,9 +96,11 @@ impl LogFile {
             self.shared_until = Instant::now() + SHARED_INTERVAL;
             return Ok(false);
         }
-        let mut previous = self.path.clone().into_os_string();
+        // A symbolic link stays, so that the log stays on its disk.
+        let target = fs::canonicalize(&self.path)?;
+        let mut previous = target.clone().into_os_string();
         previous.push(PREVIOUS);
-        fs::rename(&self.path, previous)?;
+        fs::rename(target, previous)?;
         Ok(true)
     }
 }

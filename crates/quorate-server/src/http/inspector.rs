@@ -43,12 +43,8 @@ impl Inspector {
         let node = match timeout(RESPONSE_TIMEOUT, self.node.statistics()).await {
             Ok(Some(node)) => node,
             Ok(None) => return vec!["the node has stopped".to_owned()],
-            Err(_) => {
-                let seconds = RESPONSE_TIMEOUT.as_secs();
-                return vec![format!("waiting: the Raft thread did not respond in {seconds} s")];
-            }
+            Err(_) => return self.describe_last_known(),
         };
-        let counts = self.statistics.borrow().clone();
         let view = &node.view;
         let mut lines = vec![
             format!(
@@ -62,15 +58,7 @@ impl Inspector {
                 view.high_watermark,
                 node.applied.0
             ),
-            format!(
-                "controller: active={} active_brokers={} fenced_brokers={} partitions={} \
-                 offline_partitions={}",
-                counts.is_active,
-                counts.active_brokers,
-                counts.fenced_brokers,
-                counts.partitions,
-                counts.offline_partitions
-            ),
+            self.counts(),
             format!("waiting: {}", waits(&node)),
         ];
         // Only the sampler has the evidence about brokers, topics and the other voters.
@@ -84,6 +72,33 @@ impl Inspector {
             lines.push(format!("{severity} {code}: {}", finding.message));
         }
         lines
+    }
+
+    fn describe_last_known(&self) -> Vec<String> {
+        let leadership = self.node.leadership().borrow().clone();
+        vec![
+            format!("waiting: the Raft thread did not respond in {} s", RESPONSE_TIMEOUT.as_secs()),
+            format!(
+                "quorum, as last known: leader={} epoch={} applied_offset={}",
+                leadership.leader.map_or(-1, |leader| leader.0),
+                leadership.epoch.0,
+                self.node.applied().borrow().0
+            ),
+            self.counts(),
+        ]
+    }
+
+    fn counts(&self) -> String {
+        let counts = self.statistics.borrow();
+        format!(
+            "controller: active={} active_brokers={} fenced_brokers={} partitions={} \
+             offline_partitions={}",
+            counts.is_active,
+            counts.active_brokers,
+            counts.fenced_brokers,
+            counts.partitions,
+            counts.offline_partitions
+        )
     }
 
     fn sample(&self) -> Option<Arc<Sample>> {

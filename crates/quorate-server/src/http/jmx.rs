@@ -6,10 +6,16 @@
 //! package, a running node can start the next release's bridge.
 
 use std::fmt::Write as _;
+use std::time::Duration;
+
+use quorate_node::NodeStatistics;
 
 use super::metrics::mbean::{self, Measure, Reading, Value};
 use super::sample::Sample;
 use crate::text::escape;
+
+/// The bridge gives a node that sends nothing the same time.
+const MAX_TASK_AGE: Duration = Duration::from_secs(5);
 
 /// The gauges whose class in Kafka is not the usual one. That is `Long` for a whole number of the
 /// Yammer library, and otherwise `Double`.
@@ -29,8 +35,10 @@ const CLASSES: [(&str, &str); 3] = [
 
 pub(super) fn render(sample: &Sample) -> String {
     let mut text = String::new();
-    // The controller's last counts remain in a sample while the Raft thread does not respond.
-    if sample.node.is_some() {
+    // The controller's last counts remain in a sample while its thread or the Raft thread is stuck.
+    let is_current =
+        |node: &NodeStatistics| node.apply_task_age.is_none_or(|age| age < MAX_TASK_AGE);
+    if sample.node.as_ref().is_some_and(is_current) {
         for reading in mbean::read(sample) {
             write_reading(&mut text, reading);
         }
@@ -97,7 +105,6 @@ mod tests {
     use std::sync::Arc;
 
     use quorate_controller::Overview;
-    use quorate_node::NodeStatistics;
 
     use super::*;
 
@@ -110,6 +117,11 @@ mod tests {
     #[test]
     fn a_node_that_does_not_respond_has_no_mbeans() {
         assert_eq!(render(&sample(None)), "42\n");
+        for (seconds, has_mbeans) in [(4, true), (5, false)] {
+            let mut node = NodeStatistics::default();
+            node.apply_task_age = Some(Duration::from_secs(seconds));
+            assert_eq!(render(&sample(Some(node))).contains("ActiveControllerCount"), has_mbeans);
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Finds the files that a Log4j configuration names.
 //!
-//! Log4j has four formats. A plain search for file names serves all of them, and its errors are
-//! harmless: at worst, a node writes a `server.log` that no logger used.
+//! Log4j has four formats. All of them read as a list of keys and values, in which this module
+//! searches for paths. It does not check whether a logger uses the file.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -20,9 +20,28 @@ const PROPERTIES: [&str; 3] =
     ["log4j2.configurationFile", "log4j.configurationFile", "log4j.configuration"];
 const VARIABLE: &str = "LOG4J_CONFIGURATION_FILE";
 
-/// Returns the `server.log` that Java would write with these options.
+/// Properties can refer to each other without end.
+const MAX_LOOKUPS: usize = 32;
+
+/// The file to which the launcher appends the log.
+#[derive(Debug, PartialEq)]
+enum Destination {
+    /// The configuration's own `server.log`.
+    Named(PathBuf),
+    /// `server.log` in Kafka's log directory. The configuration has files, but none of that name
+    /// whose path is known. Under `-daemon`, the log would otherwise not survive a restart.
+    Usual,
+    /// The configuration has no files.
+    None,
+}
+
+/// Returns the `server.log` that the launcher writes with these options.
 pub fn server_log(options: &JvmOptions) -> Option<PathBuf> {
-    find_server_log(&configuration(options)?, options)
+    match destination(&words(&configuration(options)?), options) {
+        Destination::Named(path) => Some(path),
+        Destination::Usual => Some(Path::new(options.get("kafka.logs.dir")?).join(SERVER_LOG)),
+        Destination::None => None,
+    }
 }
 
 pub(super) fn change(options: &JvmOptions) -> Change {
@@ -33,14 +52,20 @@ pub(super) fn change(options: &JvmOptions) -> Change {
                        configuration names it, but writes no other file, such as controller.log";
         return Change { message: message.to_owned(), remedy: REMEDY };
     };
-    let mut message = match find_server_log(&text, options) {
-        Some(path) => {
-            format!("Quorate logs to stderr, and under the launcher also to {}", path.display())
-        }
-        None => "Quorate logs only to stderr, and not to stdout".to_owned(),
+    let words = words(&text);
+    let destination = destination(&words, options);
+    let also = "Quorate logs to stderr, and under the launcher also to";
+    let mut message = match &destination {
+        Destination::Named(path) => format!("{also} {}", path.display()),
+        Destination::Usual => format!("{also} {SERVER_LOG} in LOG_DIR"),
+        Destination::None => "Quorate logs only to stderr, and not to stdout".to_owned(),
     };
-    let names = log_files(&text).filter_map(|path| path.rsplit(['/', '}']).next());
-    let others: BTreeSet<_> = names.filter(|name| !name.ends_with(SERVER_LOG)).collect();
+    let is_written = |name: &str| match destination {
+        Destination::Named(_) => name.ends_with(SERVER_LOG),
+        _ => name == SERVER_LOG,
+    };
+    let names = log_files(&words).filter_map(|path| path.rsplit('/').next());
+    let others: BTreeSet<_> = names.filter(|name| !is_written(name)).collect();
     if !others.is_empty() {
         message += &format!(". It does not write {}", Vec::from_iter(others).join(", "));
     }
@@ -60,74 +85,129 @@ fn configuration(options: &JvmOptions) -> Option<String> {
     texts.reduce(|all, text| all + "\n" + &text)
 }
 
-/// Lists the paths that end in `.log`, outside comments.
-fn log_files(text: &str) -> impl Iterator<Item = &str> {
+/// Lists the keys and values outside comments, in their order.
+fn words(text: &str) -> Vec<&str> {
     let mut parts = text.split("<!--");
     let start = parts.next().into_iter();
     let outside = start.chain(parts.filter_map(|part| Some(part.split_once("-->")?.1)));
-    let lines = outside.flat_map(str::lines).map(str::trim);
-    let lines = lines.filter(|line| !line.starts_with(['#', '!']));
-    let words = lines.flat_map(|line| {
-        // Only a quoted path can have spaces.
-        let has_quotes = line.contains(['"', '\'']);
-        line.split(move |c: char| "\"'=<>,".contains(c) || (c.is_whitespace() && !has_quotes))
-    });
-    // The names of loggers, such as `kafka.log`, have no directory.
-    let is_path = |word: &&str| word.contains('/') || word.ends_with(SERVER_LOG);
-    words.filter(|word| word.ends_with(".log")).filter(is_path)
-}
-
-fn find_server_log(text: &str, options: &JvmOptions) -> Option<PathBuf> {
-    let path = log_files(text).find(|path| path.ends_with(SERVER_LOG))?;
-    // A property of the configuration itself most likely stands for Kafka's log directory.
-    let usual = || Some(Path::new(options.get("kafka.logs.dir")?).join(path.rsplit('/').next()?));
-    substitute(path, options).map(PathBuf::from).or_else(usual)
-}
-
-/// Replaces `${sys:NAME}`, `${NAME}` and `${env:NAME}`, each with an optional `:-DEFAULT`.
-fn substitute(path: &str, options: &JvmOptions) -> Option<String> {
-    let mut parts = path.split("${");
-    let mut result = parts.next()?.to_owned();
-    for part in parts {
-        let (lookup, rest) = part.split_once('}')?;
-        let (name, default) = match lookup.split_once(":-") {
-            Some((name, default)) => (name, Some(default.to_owned())),
-            None => (lookup, None),
-        };
-        let value = match name.strip_prefix("env:") {
-            Some(variable) => env::var(variable).ok(),
-            None => options.get(name.strip_prefix("sys:").unwrap_or(name)).map(str::to_owned),
-        };
-        result += &value.or(default)?;
-        result += rest;
+    let mut words = Vec::new();
+    for line in outside.flat_map(str::lines).map(str::trim) {
+        if line.starts_with(['#', '!']) {
+            continue;
+        }
+        let line = line.split(" #").next().unwrap_or(line);
+        if line.contains(['"', '\'', '<']) {
+            words.extend(line.split(['"', '\'', '<', '>']));
+        } else {
+            let entries = line.split(',').map(|entry| entry.trim_start_matches(['-', ' ', '{']));
+            words.extend(entries.flat_map(|entry| entry.splitn(2, ['=', ':', ' '])));
+        }
     }
-    Some(result)
+    let trimmed = words.into_iter().map(|word| word.trim_matches([' ', '\t', '=', ':', ',']));
+    trimmed.filter(|word| !word.is_empty()).collect()
+}
+
+fn log_files<'a>(words: &[&'a str]) -> impl Iterator<Item = &'a str> {
+    // The names of loggers, such as `kafka.log`, have no directory.
+    let is_path = |word: &&str| word.contains(['/', '}']) || word.ends_with(SERVER_LOG);
+    let files = words.iter().map(|word| word.trim_end_matches(['}', ' ']));
+    files.filter(|word| word.ends_with(".log")).filter(is_path)
+}
+
+fn destination(words: &[&str], options: &JvmOptions) -> Destination {
+    let named = log_files(words).find(|path| path.ends_with(SERVER_LOG));
+    match named.and_then(|path| substitute(path, words, options)) {
+        Some(path) => Destination::Named(path.into()),
+        None if log_files(words).next().is_some() => Destination::Usual,
+        None => Destination::None,
+    }
+}
+
+/// Replaces each `${NAME}` or `${NAME:-DEFAULT}`, the innermost first.
+fn substitute(path: &str, words: &[&str], options: &JvmOptions) -> Option<String> {
+    let mut path = path.to_owned();
+    for _ in 0..MAX_LOOKUPS {
+        let Some((before, rest)) = path.rsplit_once("${") else { return Some(path) };
+        let (lookup, after) = rest.split_once('}')?;
+        let value = match lookup.split_once(":-") {
+            Some((name, default)) => look_up(name, words, options).unwrap_or(default.to_owned()),
+            None => look_up(lookup, words, options)?,
+        };
+        path = [before, &value, after].concat();
+    }
+    None
+}
+
+/// Returns a variable, a system property, or a property of the configuration itself.
+fn look_up(name: &str, words: &[&str], options: &JvmOptions) -> Option<String> {
+    if let Some(variable) = name.strip_prefix("env:") {
+        return env::var(variable).ok();
+    }
+    let property = name.strip_prefix("sys:").unwrap_or(name);
+    match options.get(property) {
+        Some(value) => Some(value.to_owned()),
+        None if property == "file.separator" => Some("/".to_owned()),
+        // Kafka's scripts always set this one. The configuration's fallback never applies.
+        None if property == "kafka.logs.dir" => None,
+        None => {
+            let is_key = |word: &&str| word.strip_prefix("property.").unwrap_or(word) == property;
+            let mut following = words.iter().skip(words.iter().position(is_key)? + 1);
+            following.find(|word| **word != "value").map(|value| (*value).to_owned())
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn find(text: &str) -> Destination {
+        destination(&words(text), &JvmOptions::from_words(["-Dkafka.logs.dir=/logs"]))
+    }
+
     #[test]
     fn server_log_is_found_in_each_format() {
-        let options = JvmOptions::from_words(["-Dkafka.logs.dir=/logs"]);
-        for (text, path) in [
-            ("  fileName: \"${sys:kafka.logs.dir}/server.log\"\r\n", "/logs/server.log"),
-            ("fileName: /var/log/kafka/server.log # main", "/var/log/kafka/server.log"),
-            ("log4j.appender.k.File=${kafka.logs.dir}/server.log", "/logs/server.log"),
-            ("appender.k.fileName = /var/kafka-server.log", "/var/kafka-server.log"),
-            ("<File fileName='/my logs/server.log'/>", "/my logs/server.log"),
-            ("<FileName>${env:QUORATE_UNSET:-/d}/server.log</FileName>", "/d/server.log"),
-            (r#"{"name": "k", "fileName": "${baseDir}/server.log"}"#, "/logs/server.log"),
+        for (text, directory) in [
+            ("  fileName: \"${sys:kafka.logs.dir}/server.log\"\r\n", "/logs"),
+            (
+                "level: INFO # was /old/server.log\n- fileName: /my logs/server.log # main",
+                "/my logs",
+            ),
+            ("- {name: k, fileName: /d/server.log}", "/d"),
+            ("log4j.appender.k.File=${kafka.logs.dir}/server.log", "/logs"),
+            ("log4j.appender.k.File:/d/server.log", "/d"),
+            ("appender.k.fileName = ${sys:kafka.logs.dir}${sys:file.separator}server.log", "/logs"),
+            ("<File fileName='/my logs/server.log'/>", "/my logs"),
+            ("<FileName>${env:QUORATE_UNSET:-/d}/server.log</FileName>", "/d"),
+            ("dir=/d\nlog4j.appender.k.File=${dir}/server.log", "/d"),
+            ("property.dir = ${kafka.logs.dir}/d\nfileName = ${dir}/server.log", "/logs/d"),
+            ("<Property name=\"dir\">/d</Property><File fileName=\"${dir}/server.log\"/>", "/d"),
+            ("<Property name='dir' value='/d'/><File fileName='${dir}/server.log'/>", "/d"),
+            ("- name: dir\n  value: \"/d\"\nfileName: \"${dir}/server.log\"", "/d"),
+            (r#"{"name": "dir", "value": "/d"}, {"fileName": "${dir}/server.log"}"#, "/d"),
         ] {
-            assert_eq!(find_server_log(text, &options), Some(path.into()), "{text}");
+            assert_eq!(
+                find(text),
+                Destination::Named(Path::new(directory).join(SERVER_LOG)),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_a_configuration_without_files_gets_no_file() {
+        for text in [
+            "File=/d/kafka.log",
+            "File=/d/${hostName}-server.log",
+            "dir=${dir}${dir}\nFile=${dir}/server.log",
+        ] {
+            assert_eq!(find(text), Destination::Usual, "{text}");
         }
         for text in [
-            "# Loggers output to server.log and stdout\nrootLogger.appenderRef=STDOUT",
+            "# Loggers output to server.log and stdout\nlogger.cleaner.name=kafka.log",
             "<!-- <File\nfileName=\"/a/server.log\"/> --><Console/>",
-            "filePattern: \"/a/server.log.%d\"",
         ] {
-            assert_eq!(find_server_log(text, &options), None, "{text}");
+            assert_eq!(find(text), Destination::None, "{text}");
         }
     }
 

@@ -36,7 +36,8 @@ pub(crate) struct Args {
 
 pub(crate) fn run(Command::Check(args): &Command, out: &mut dyn Write) -> Result<(), Failure> {
     let (config, problems) = args.source.check()?;
-    let report = migrate::check(&RealFs, config.as_ref(), problems, &printer());
+    let mut report = migrate::check(&RealFs, config.as_ref(), problems, &printer());
+    report.warnings.extend(crate::launcher::check_java_for_bridge());
     if args.json {
         say(out, &serde_json::json!(report).to_string())?;
     } else {

@@ -7,7 +7,8 @@ use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{ChildStdin, Command, ExitStatus, Stdio};
+use std::process::{ChildStdin, Command, Stdio};
+use std::sync::mpsc::{self, SyncSender};
 use std::time::{Duration, Instant};
 use std::{env, fs, process, thread};
 
@@ -91,10 +92,7 @@ impl Bridge {
         loop {
             let began = Instant::now();
             let cause = match real_java::find() {
-                Ok(java) => match self.run(&java, started) {
-                    Ok(status) => status.to_string(),
-                    Err(error) => error.to_string(),
-                },
+                Ok(java) => self.run(&java, started).unwrap_or_else(|error| error.to_string()),
                 Err(reason) => format!("{reason}; set {}", real_java::HOME_VARIABLE),
             };
             if began.elapsed() >= MAX_BACKOFF {
@@ -110,11 +108,13 @@ impl Bridge {
         }
     }
 
-    fn run(&self, java: &Path, started: &Started) -> io::Result<ExitStatus> {
+    /// Runs the bridge once, and returns the cause of its end.
+    fn run(&self, java: &Path, started: &Started) -> io::Result<String> {
         let (output, writer) = io::pipe()?;
         let echo = format!("Picked up {OPTIONS_VARIABLE}: {}\n", self.options);
         let reader = thread::Builder::new().name("quorate-jmx-log".to_owned());
-        reader.spawn(move || forward(output, echo.as_bytes()))?;
+        let (errors, first_error) = mpsc::sync_channel(1);
+        reader.spawn(move || forward(output, echo.as_bytes(), &errors))?;
         let mut child = self.command(java).stdout(writer.try_clone()?).stderr(writer).spawn()?;
         // If memory runs out, the kernel should choose the bridge rather than the node.
         let _ = fs::write(format!("/proc/{}/oom_score_adj", child.id()), "1000");
@@ -129,7 +129,10 @@ impl Bridge {
         }
         // This does not change the status of a process that is already exiting.
         let _ = child.kill();
-        child.wait()
+        let status = child.wait()?;
+        // Only a process that gave up by itself has said why.
+        let error = status.code().and_then(|_| first_error.recv_timeout(SAMPLE_INTERVAL).ok());
+        Ok(error.map_or_else(|| status.to_string(), |error| format!("{status}: {error}")))
     }
 
     fn command(&self, java: &Path) -> Command {
@@ -155,7 +158,7 @@ fn is_kept(option: &str) -> bool {
     if option.starts_with("-Dlog4j") {
         return false;
     }
-    let kept = ["-D", "--add-opens=", "--add-exports=", "--add-modules=", "-Xbootclasspath/a:"];
+    let kept = ["-D", "--add-", "--module-path=", "-Xbootclasspath/a:"];
     kept.iter().any(|prefix| option.starts_with(prefix))
 }
 
@@ -182,11 +185,15 @@ fn send(input: &mut ChildStdin, sample: &str) -> io::Result<()> {
 }
 
 /// Logs the bridge's output, except for `echo`, in which the JVM repeats its options and passwords.
-fn forward(output: impl Read, echo: &[u8]) {
+fn forward(output: impl Read, echo: &[u8], errors: &SyncSender<String>) {
     let mut output = BufReader::new(output);
     let mut minute = Instant::now();
     let mut count = 0;
     while let Some(line) = next_line(&mut output, echo) {
+        if line.contains("rror") || line.contains("Exception") {
+            // The channel keeps only the first.
+            let _ = errors.try_send(line.trim_end().to_owned());
+        }
         if minute.elapsed() >= Duration::from_secs(60) {
             minute = Instant::now();
             count = 0;

@@ -43,7 +43,7 @@ impl ServerCommand {
         arguments: &[OsString],
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Option<ServerCommand>, Failure> {
-        let from_variable = |name| JvmOptions::split(&variable(name).unwrap_or_default());
+        let from_variable = |name| JvmOptions::split_variable(&variable(name).unwrap_or_default());
         let mut jvm_options = from_variable("JAVA_TOOL_OPTIONS");
         // The next word is last, so that an argument file can be expanded in place.
         let mut words = from_variable("JDK_JAVA_OPTIONS");
@@ -68,7 +68,8 @@ impl ServerCommand {
                 if matches!(&*word, "-cp" | "-classpath" | "--class-path") {
                     class_path = Some(value);
                 } else {
-                    jvm_options.push(format!("{word}={value}"));
+                    let name = if word == "-p" { "--module-path" } else { &word };
+                    jvm_options.push(format!("{name}={value}"));
                 }
             } else if WITHOUT_CLASS.contains(&&*word) {
                 return Ok(None);

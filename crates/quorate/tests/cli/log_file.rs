@@ -136,3 +136,14 @@ fn a_full_file_is_left_to_another_process_that_writes_it() {
     wait_until("the new file", || fs::read_to_string(&path).is_ok_and(|log| log.contains("role=")));
     assert!(!dir.path().join("logs/server.log.previous").exists());
 }
+
+#[test]
+fn a_rotation_keeps_a_link_to_another_disk() {
+    let dir = installation();
+    let target = dir.path().join("elsewhere.log");
+    File::create(&target).unwrap().set_len(100 << 20).unwrap();
+    std::os::unix::fs::symlink(&target, dir.path().join("logs/server.log")).unwrap();
+    refusal(&run(&mut launcher(dir.path(), "missing"), TIMEOUT).unwrap());
+    assert!(fs::read_to_string(&target).unwrap().starts_with("error: "));
+    assert!(dir.path().join("elsewhere.log.previous").exists());
+}

@@ -218,11 +218,19 @@ fn the_migration_check_names_every_change_that_the_launcher_logs() {
         home.wait_for(LEADER);
         for warning in report["warnings"].as_array().unwrap() {
             let message = warning["message"].as_str().unwrap();
-            let is_about_the_quorum = message.contains("fewer than three voters");
-            assert!(is_about_the_quorum || home.log().contains(message), "{message}");
+            // The second is a machine without Java, which the node reports below.
+            let is_other =
+                message.contains("fewer than three") || message.contains("would not start");
+            assert!(is_other || home.log().contains(message), "{message}");
         }
         if expected.contains("serves") {
-            home.wait_for("the JMX bridge is not running");
+            home.wait_for("its ports are closed; the node is not affected cause=exit status: 1: error: cannot run");
+            let no_java = [variables[0], variables[1], ("QUORATE_JAVA_HOME", "/absent")];
+            let report = check(&home, "migrate", &no_java).1.to_string();
+            assert!(
+                report.contains("would not start: there is no file /absent/bin/java"),
+                "{report}"
+            );
         }
     }
     let defaults = "-Dcom.sun.management.jmxremote=true -Dcom.sun.management.jmxremote.ssl=false";
