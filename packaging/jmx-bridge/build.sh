@@ -8,10 +8,10 @@ if ! command -v javac >/dev/null; then
     echo "the JMX bridge needs javac: install a JDK, such as Debian's default-jdk-headless" >&2
     exit 1
 fi
-classes=$(mktemp -d)
+mkdir -p "$(dirname "$jar")"
+classes=$(mktemp -d "$jar.XXXXXX")
 trap 'rm -rf "$classes"' EXIT
 javac -J-XX:TieredStopAtLevel=1 --release 11 -Xlint:all,-options -Werror -d "$classes" \
     "$(dirname "$0")/QuorateJmxBridge.java"
-mkdir -p "$(dirname "$jar")"
 jar -J-XX:TieredStopAtLevel=1 --create --file "$jar" -C "$classes" .
 chmod 644 "$jar"
