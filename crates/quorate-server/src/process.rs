@@ -1,5 +1,5 @@
-//! What changes for scripts and tools when the process is no JVM. The launcher's start and
-//! `migrate check` both take it from here.
+//! The differences from a JVM that scripts and monitoring tools notice, and the setting of the JMX
+//! bridge. The launcher logs these differences at its start, and `migrate check` warns of them.
 
 mod log4j;
 
@@ -28,9 +28,9 @@ pub(crate) const JMX_PORTS: [&str; 3] = [
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Change {
-    /// What is different.
+    /// A description of the difference.
     pub message: String,
-    /// What an operator who relies on it can do.
+    /// The next step for an operator who relies on Java's behaviour.
     pub remedy: &'static str,
 }
 

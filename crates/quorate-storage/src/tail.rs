@@ -207,7 +207,8 @@ mod tests {
 
     #[test]
     fn the_limit_covers_the_queue_of_many_small_batches() {
-        let (limit, len) = (1 << 20, 72);
+        let limit = 1 << 20;
+        let len = 72;
         let mut tail = Tail::new(Offset(0), limit);
         for write in 1..=50_000u32 {
             tail.append(WriteId(write.into()), batch(i64::from(write) - 1, write.into(), len));

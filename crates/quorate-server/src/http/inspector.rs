@@ -68,7 +68,8 @@ impl Inspector {
         };
         lines.push(format!("findings {scope}: {}", findings.len()));
         for finding in findings {
-            let (severity, code) = (status::severity(&finding), finding.kind.code());
+            let severity = status::severity(&finding);
+            let code = finding.kind.code();
             lines.push(format!("{severity} {code}: {}", finding.message));
         }
         lines

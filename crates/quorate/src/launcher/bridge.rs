@@ -64,8 +64,11 @@ pub(super) struct Bridge {
 impl Bridge {
     /// Returns `None` unless the operator has turned the bridge on, and something needs it.
     pub(super) fn new(command: &ServerCommand, options: &JvmOptions) -> Option<Bridge> {
-        // The checks of the JVM options report an error.
-        let jar = bridge_jar().ok().flatten().filter(|_| needs_bridge(options))?;
+        if !needs_bridge(options) {
+            return None;
+        }
+        // The checks of the JVM options report an invalid value or a missing jar.
+        let Ok(Some(jar)) = bridge_jar() else { return None };
         // Login modules for JMX, and the plug-ins of agents, are on Kafka's class path.
         let mut class_path = jar.into_os_string();
         let kafka = command.class_path.clone().map(OsString::from);
@@ -130,9 +133,13 @@ impl Bridge {
         // This does not change the status of a process that is already exiting.
         let _ = child.kill();
         let status = child.wait()?;
-        // Only a process that gave up by itself has said why.
-        let error = status.code().and_then(|_| first_error.recv_timeout(SAMPLE_INTERVAL).ok());
-        Ok(error.map_or_else(|| status.to_string(), |error| format!("{status}: {error}")))
+        // After a signal, an earlier error in the output is not the cause.
+        if status.code().is_some()
+            && let Ok(error) = first_error.recv_timeout(SAMPLE_INTERVAL)
+        {
+            return Ok(format!("{status}: {error}"));
+        }
+        Ok(status.to_string())
     }
 
     fn command(&self, java: &Path) -> Command {

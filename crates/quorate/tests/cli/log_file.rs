@@ -68,7 +68,8 @@ fn an_unusable_log_directory_stops_nothing() {
 
 #[test]
 fn log4js_file_keeps_every_run_and_the_words_of_the_start() {
-    let (dir, home) = (installation(), Home::formatted(""));
+    let dir = installation();
+    let home = Home::formatted("");
     let log = || fs::read_to_string(dir.path().join("logs/server.log")).unwrap();
     let message = refusal(&run(&mut launcher(dir.path(), "missing"), TIMEOUT).unwrap());
     assert_eq!(log(), message);
@@ -85,7 +86,8 @@ fn log4js_file_keeps_every_run_and_the_words_of_the_start() {
 
 #[test]
 fn a_stderr_that_is_already_the_file_gets_each_line_once() {
-    let (dir, home) = (installation(), Home::formatted(""));
+    let dir = installation();
+    let home = Home::formatted("");
     let path = dir.path().join("logs/server.log");
     let node = Process::start("node", &mut launcher(dir.path(), &home.config()), &path).unwrap();
     wait_until("a leader", || fs::read_to_string(&path).unwrap().contains(LEADER));
@@ -95,7 +97,8 @@ fn a_stderr_that_is_already_the_file_gets_each_line_once() {
 
 #[test]
 fn a_file_that_cannot_be_written_is_reported_once() {
-    let (dir, home) = (installation(), Home::formatted(""));
+    let dir = installation();
+    let home = Home::formatted("");
     let mut fifo = Command::new("mkfifo");
     success(&run(fifo.arg(dir.path().join("logs/server.log")), TIMEOUT).unwrap());
     let mut command = launcher(dir.path(), &home.config());
@@ -107,7 +110,8 @@ fn a_file_that_cannot_be_written_is_reported_once() {
 
 #[test]
 fn a_blocked_stderr_does_not_hold_up_the_file() {
-    let (dir, home) = (installation(), Home::formatted(""));
+    let dir = installation();
+    let home = Home::formatted("");
     let (_reader, mut writer) = io::pipe().unwrap();
     rustix::io::ioctl_fionbio(&writer, true).unwrap();
     while writer.write(&[0; 4096]).is_ok() {}
@@ -123,7 +127,8 @@ fn a_blocked_stderr_does_not_hold_up_the_file() {
 /// This process stands for a broker that was started from the same installation.
 #[test]
 fn a_full_file_is_left_to_another_process_that_writes_it() {
-    let (dir, home) = (installation(), Home::formatted(""));
+    let dir = installation();
+    let home = Home::formatted("");
     let path = dir.path().join("logs/server.log");
     let broker = File::create(&path).unwrap();
     broker.set_len(100 << 20).unwrap();

@@ -35,7 +35,8 @@ fn sigquit_logs_the_state_at_any_log_level() {
 /// A shell ignores SIGQUIT for what it starts in the background, and Java handles it all the same.
 #[test]
 fn a_daemon_responds_to_sigquit_too() {
-    let (dir, home) = (tempfile::tempdir().unwrap(), Home::formatted(""));
+    let dir = tempfile::tempdir().unwrap();
+    let home = Home::formatted("");
     let launcher = launcher(dir.path(), &home.config());
     let mut shell = Command::new("sh");
     shell.args(["-c", "trap '' QUIT; exec \"$@\"", "sh"]);

@@ -203,7 +203,8 @@ fn compare(stage: &Stage, release: &Release, agent: &Path, ours: &Ports) -> Resu
     cluster.wait_for_leader(0)?;
     let broker = take_partitions_offline(&cluster, &java)?;
 
-    let (expected, found) = (java.list(release)?, ours.list(release)?);
+    let expected = java.list(release)?;
+    let found = ours.list(release)?;
     let gaps = documented_gaps()?;
     let is_required = |name: &str| {
         let is_gap = gaps.iter().any(|gap| name.ends_with(&format!("raft-channel-metrics {gap}")));
@@ -212,12 +213,14 @@ fn compare(stage: &Stage, release: &Release, agent: &Path, ours: &Ports) -> Resu
     let missing = expected.keys().filter(|name| is_required(name) && !found.contains_key(*name));
     let different = found.iter().filter(|(name, types)| expected.get(*name) != Some(types));
     let different = different.map(|(name, types)| (name, types, expected.get(name)));
-    let (missing, different) = (Vec::from_iter(missing), Vec::from_iter(different));
+    let missing = Vec::from_iter(missing);
+    let different = Vec::from_iter(different);
     ensure!(
         missing.is_empty() && different.is_empty(),
         "only Java has {missing:#?}; the bridge differs in {different:#?}"
     );
-    let (from_java, from_bridge) = (java.list_with_jolokia()?, ours.list_with_jolokia()?);
+    let from_java = java.list_with_jolokia()?;
+    let from_bridge = ours.list_with_jolokia()?;
     ensure!(from_java == from_bridge, "Jolokia reads {from_java:#?} and {from_bridge:#?}");
 
     for ports in [&java, ours] {
