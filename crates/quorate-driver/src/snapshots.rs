@@ -51,6 +51,7 @@ impl<'a> SnapshotReader<'a> {
 impl Iterator for SnapshotReader<'_> {
     type Item = Bytes;
 
+    #[inline]
     fn next(&mut self) -> Option<Bytes> {
         loop {
             if let Some(record) = self.records.next() {
@@ -109,10 +110,13 @@ fn values<F: FileSystem>(
     if batch.batch().is_control() {
         return Ok(Vec::new());
     }
-    let records = batch.batch().records().and_then(|records| {
-        records
-            .map(|record| record.map(|record| batch.bytes().slice_ref(record.value.unwrap_or(&[]))))
-            .collect()
+    let records = batch.batch().records().and_then(|mut records| {
+        // The reader of the file has checked the count.
+        let mut values = Vec::with_capacity(batch.batch().record_count().try_into().unwrap_or(0));
+        while let Some(record) = records.next_value() {
+            values.push(batch.bytes().slice_ref(record?.1));
+        }
+        Ok(values)
     });
     records.map_err(|error| StorageError::Corrupt {
         path: file.path().to_owned(),

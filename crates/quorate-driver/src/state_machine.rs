@@ -131,10 +131,11 @@ impl CommittedBatch {
     /// The records' offsets and values.
     pub fn records(&self) -> impl Iterator<Item = (Offset, &[u8])> {
         // Whatever is in the log was checked before it was appended.
-        let records = self.0.records().into_iter().flatten();
-        records
-            .map_while(Result::ok)
-            .map(|record| (Offset(record.offset), record.value.unwrap_or_default()))
+        let mut records = self.0.records().ok();
+        std::iter::from_fn(move || {
+            let (offset, value) = records.as_mut()?.next_value()?.ok()?;
+            Some((Offset(offset), value))
+        })
     }
 }
 

@@ -407,8 +407,13 @@ impl Batch {
         if self.record_count() == 0 {
             return Err(BatchError::NotRaft { index: 0, reason: "the batch is empty" });
         }
-        let mut next_delta = 0;
-        for (index, record) in self.records()?.enumerate() {
+        let mut next_delta: i32 = 0;
+        let mut records = self.records()?;
+        // In a data batch, a plain record meets all rules below.
+        while !self.is_control() && records.next_plain().is_some() {
+            next_delta += 1;
+        }
+        for (index, record) in (next_delta.cast_unsigned() as usize..).zip(records) {
             let record = record?;
             let refuse = |reason| Err(BatchError::NotRaft { index, reason });
             if record.offset_delta < next_delta

@@ -18,6 +18,7 @@ mod brokers;
 mod configs;
 mod controllers;
 mod features;
+mod plain;
 mod security;
 mod topics;
 mod transactions;
@@ -26,6 +27,8 @@ pub use brokers::*;
 pub use configs::*;
 pub use controllers::*;
 pub use features::*;
+#[doc(hidden)]
+pub use plain::PlainDecoder;
 pub use security::*;
 pub use topics::*;
 pub use transactions::*;
@@ -73,6 +76,14 @@ macro_rules! records {
             /// # Errors
             /// If the record cannot be encoded at `version`. `buf` is then unchanged.
             pub fn encode_to(&self, version: i16, buf: &mut BytesMut) -> Result<(), EncodeError> {
+                match plain::encode(self, version, &mut [0; plain::MAX_LEN]) {
+                    Some(value) => buf.extend_from_slice(value),
+                    None => self.encode_derived(version, buf)?,
+                }
+                Ok(())
+            }
+
+            fn encode_derived(&self, version: i16, buf: &mut BytesMut) -> Result<(), EncodeError> {
                 match self {
                     $(MetadataRecord::$kind(record) => encode(record, version, buf),)*
                 }

@@ -28,7 +28,7 @@ pub fn encode_data(
         let delta = offset_delta(index);
         put_varint(&mut buf, signed(body_len(delta, None, value.len())));
         put_record(&mut buf, delta, None, value.len());
-        buf.put_slice(value);
+        buf.extend_from_slice(value);
         put_varint(&mut buf, 0);
     }
     close(buf, len)
@@ -95,10 +95,10 @@ fn body_len(offset_delta: i32, key_len: Option<usize>, value_len: usize) -> usiz
 }
 
 /// What precedes a record's value, but for the record's length.
-#[inline]
+#[inline(always)]
 fn put_record(buf: &mut BytesMut, offset_delta: i32, key: Option<&[u8]>, value_len: usize) {
-    buf.extend_from_slice(&[0]);
-    put_varint(buf, 0);
+    // The attributes and the timestamp delta.
+    buf.extend_from_slice(&[0, 0]);
     put_varint(buf, offset_delta);
     match key {
         None => put_varint(buf, -1),

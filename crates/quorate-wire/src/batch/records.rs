@@ -94,6 +94,41 @@ impl<'a> Records<'a> {
         }
     }
 
+    /// Like [`Iterator::next`], but faster, for only the offset and the value. Null counts as empty.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn next_value(&mut self) -> Option<Result<(i64, &'a [u8]), BatchError>> {
+        if let Some(plain) = self.next_plain() {
+            return Some(Ok(plain));
+        }
+        Some(self.next()?.map(|record| (record.offset, record.value.unwrap_or_default())))
+    }
+
+    /// Reads the next record only if it has the form in which KRaft writes data: its index as its
+    /// offset delta, a value that is not empty, and nothing else. Returns its offset and value.
+    #[inline(always)]
+    pub(super) fn next_plain(&mut self) -> Option<(i64, &'a [u8])> {
+        const NULL: u8 = 1;
+        let (length, rest) = small_varint(self.cursor.rest())?;
+        let (body, rest) = rest.split_at_checked(length as usize)?;
+        // The attributes and the timestamp delta come first, and the number of headers last.
+        let [0, 0, body @ .., 0] = body else { return None };
+        let (delta, [NULL, body @ ..]) = small_varint(body)? else { return None };
+        let (value_len @ 1.., value) = small_varint(body)? else { return None };
+        let header = self.batch.header();
+        let is_next = self.left > 0
+            && delta as usize == self.index
+            && delta.cast_signed() <= header.last_offset_delta;
+        if !is_next || value.len() != value_len as usize {
+            return None;
+        }
+        let offset = header.base_offset.checked_add(delta.into())?;
+        self.cursor.position = self.cursor.bytes.len() - rest.len();
+        self.index += 1;
+        self.left -= 1;
+        Some((offset, value))
+    }
+
     fn record(&mut self) -> Result<RecordView<'a>, BatchError> {
         let start = self.cursor.position;
         read_record(self.batch, &mut self.cursor).map_err(|reason| BatchError::Record {
@@ -126,6 +161,21 @@ impl<'a> Iterator for Records<'a> {
             }
         }
     }
+}
+
+/// Splits off a varint that has at most three bytes and is not negative.
+#[inline(always)]
+fn small_varint(bytes: &[u8]) -> Option<(u32, &[u8])> {
+    let bits = |byte: &u8| u32::from(byte & 0x7f);
+    let (zigzag, rest) = match bytes {
+        [low @ 0..0x80, rest @ ..] => (bits(low), rest),
+        [low, high @ 0..0x80, rest @ ..] => (bits(low) | bits(high) << 7, rest),
+        [low, middle, high @ 0..0x80, rest @ ..] => {
+            (bits(low) | bits(middle) << 7 | bits(high) << 14, rest)
+        }
+        _ => return None,
+    };
+    (zigzag & 1 == 0).then_some((zigzag >> 1, rest))
 }
 
 type Reason = &'static str;
@@ -178,6 +228,7 @@ struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
+    #[inline]
     fn rest(&self) -> &'a [u8] {
         self.bytes.get(self.position..).unwrap_or_default()
     }
@@ -241,5 +292,46 @@ impl<'a> Cursor<'a> {
             }
         }
         Err("unterminated varint")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::batch::encode_data;
+
+    /// Counts the leading plain records, and compares each with the result of the full reader.
+    fn count_plain(bytes: Bytes) -> usize {
+        let Ok((batch, _)) = Batch::parse_unchecked(&bytes) else { return 0 };
+        let mut plain = Records::new(&batch);
+        let mut full = Records::new(&batch);
+        while let Some((offset, value)) = plain.next_plain() {
+            let record = full.next().unwrap().unwrap();
+            assert_eq!((record.offset, record.value), (offset, Some(value)));
+            assert_eq!((record.key, record.timestamp_delta, record.headers), (None, 0, &[0][..]));
+            assert_eq!(usize::try_from(record.offset_delta), Ok(full.index - 1));
+            assert!(!value.is_empty() && record.offset <= batch.last_offset());
+        }
+        let count = plain.index;
+        assert!(plain.eq(full));
+        count
+    }
+
+    #[test]
+    fn a_plain_record_is_read_like_any_other() {
+        let batch = |lens: &[usize]| {
+            encode_data(7, 1, 0, &lens.iter().map(|len| vec![1; *len].into()).collect::<Vec<_>>())
+        };
+        assert_eq!(count_plain(batch(&[1, 57, 58, 63, 64, 8191, 8192, 1 << 20, 1])), 7);
+        assert_eq!(count_plain(batch(&[1; 8200])), 8200);
+
+        let valid = batch(&[1, 64, 2]);
+        for at in 0..valid.len() {
+            for byte in 0..=u8::MAX {
+                count_plain([&valid[..at], &[byte], &valid[at + 1..]].concat().into());
+            }
+        }
     }
 }
