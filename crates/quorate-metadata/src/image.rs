@@ -7,7 +7,7 @@ use quorate_core::{Offset, OffsetAndEpoch};
 use quorate_wire::metadata::MetadataRecord;
 
 use crate::error::{ApplyError, ApplyErrorKind};
-use crate::replay::{Replay, decode};
+use crate::replay::{Decoder, Replay};
 use crate::staged::Staged;
 use crate::transaction::Transaction;
 use crate::{Metadata, MetadataVersion, Snapshot, Summary, encode_record, features};
@@ -74,8 +74,9 @@ impl MetadataImage {
     ) -> Result<(), ApplyError> {
         self.check_usable()?;
         self.last_staged = 0;
+        let mut decoder = Decoder::default();
         for (offset, value) in records {
-            match self.apply_record(offset, value) {
+            match self.apply_record(&mut decoder, offset, value) {
                 Ok(true) => self.state_end = None,
                 Ok(false) => {}
                 Err(ApplyError { offset, kind }) => return Err(self.fail(offset, kind)),
@@ -90,11 +91,16 @@ impl MetadataImage {
     }
 
     /// Returns whether the committed state moved past the record.
-    fn apply_record(&mut self, offset: Offset, value: &[u8]) -> Result<bool, ApplyError> {
+    fn apply_record(
+        &mut self,
+        decoder: &mut Decoder,
+        offset: Offset,
+        value: &[u8],
+    ) -> Result<bool, ApplyError> {
         if self.transaction.is_none() && (value == NO_OP || self.staged.try_commit(offset, value)) {
             return Ok(true);
         }
-        let record = decode(value).map_err(|kind| ApplyError { offset, kind })?;
+        let record = decoder.decode(value).map_err(|kind| ApplyError { offset, kind })?;
         // In the log this record precedes all staged records. Rewind unless it commutes with them.
         match record {
             MetadataRecord::NoOp(_) => {}
@@ -102,7 +108,7 @@ impl MetadataImage {
             _ => self.staged.rewind(&mut self.state),
         }
         self.staged.commit_rewound(value);
-        Replay::new(&mut self.state).log_record(&mut self.transaction, offset, &record, value)
+        Replay::new(&mut self.state).log_record(&mut self.transaction, offset, record, value)
     }
 
     /// Replays uncommitted records into the [latest](MetadataImage::latest) state, and returns
@@ -220,14 +226,16 @@ impl MetadataImage {
         E: From<ApplyError>,
     {
         *self = MetadataImage::default();
+        let mut decoder = Decoder::default();
         for (index, value) in records.into_iter().enumerate() {
             let offset = Offset::ZERO.plus(index);
             let value = value.inspect_err(|_| {
                 self.fail(offset, ApplyErrorKind::LoadUnfinished);
             })?;
             let last_offset = Offset(id.offset.0.saturating_sub(1));
-            decode(value.as_ref())
-                .and_then(|record| Replay::new(&mut self.state).record(last_offset, &record))
+            decoder
+                .decode(value.as_ref())
+                .and_then(|record| Replay::new(&mut self.state).record(last_offset, record))
                 .map_err(|kind| self.fail(offset, kind))?;
         }
         self.state.settle();

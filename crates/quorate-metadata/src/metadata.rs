@@ -5,6 +5,7 @@ mod security;
 mod write;
 
 use std::fmt;
+use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,8 +15,9 @@ use quorate_wire::{UnknownTags, Uuid};
 pub(crate) use self::write::Write;
 use crate::key::{ConfigKey, Key, TagsKey};
 use crate::partition::index::PartitionIndex;
+use crate::partition::table::PartitionTable;
 use crate::topic::Topics;
-use crate::tree::{Map, Packed, Tree};
+use crate::tree::Map;
 use crate::{Broker, MetadataVersion, Partition, PartitionId, PartitionSet, Summary, Topic};
 
 pub(crate) type ConfigValue = (Arc<str>, UnknownTags);
@@ -30,7 +32,7 @@ pub struct Metadata {
     pub(crate) summary: Summary,
     pub(crate) brokers: Map<i32, Arc<Broker>>,
     pub(crate) topics: Topics,
-    pub(crate) partitions: Tree<PartitionId, Packed<i32>>,
+    pub(crate) partitions: PartitionTable,
     /// Unknown tagged fields of topics and partitions, which snapshots preserve. Normally empty.
     pub(crate) tags: Map<TagsKey, UnknownTags>,
     pub(crate) configs: Map<ConfigKey, ConfigValue>,
@@ -42,7 +44,7 @@ pub struct Metadata {
     suspended: Map<Box<str>, ()>,
     /// Counts the writes to the tables.
     revision: u64,
-    /// An empty buffer in which replay builds partition rows.
+    /// The buffer in which replay builds partition rows.
     pub(crate) row_buffer: Vec<i32>,
 }
 
@@ -190,20 +192,20 @@ impl Metadata {
 
     /// Looks up a partition.
     pub fn partition(&self, id: PartitionId) -> Option<Partition<'_>> {
-        self.partitions.get(&id).map(|row| Partition::new(id, row))
+        self.partitions.get(id)
     }
 
     /// Lists the partitions of a topic by index.
     pub fn topic_partitions(&self, topic: Uuid) -> impl Iterator<Item = Partition<'_>> {
+        let first = PartitionId::new(topic, i32::MIN);
         self.partitions
-            .seek_past(move |id| id.topic < topic)
-            .take_while(move |(id, _)| id.topic == topic)
-            .map(|(id, row)| Partition::new(*id, row))
+            .starting_at(Included(first))
+            .take_while(move |partition| partition.id().topic == topic)
     }
 
     /// Lists all partitions by id.
     pub fn partitions(&self, after: Option<PartitionId>) -> impl Iterator<Item = Partition<'_>> {
-        self.partitions.after(after).map(|(id, row)| Partition::new(*id, row))
+        self.partitions.starting_at(after.map_or(Unbounded, Excluded))
     }
 
     /// Lists the partitions of an indexed set by id.
@@ -212,8 +214,16 @@ impl Metadata {
         set: PartitionSet,
         after: Option<PartitionId>,
     ) -> impl Iterator<Item = Partition<'_>> {
-        let ids = self.index.members(set, after).skip_while(move |id| Some(*id) == after);
-        ids.map(|id| self.partition(id).expect("the index lists only existing partitions"))
+        self.members(set, after.map_or(Unbounded, Excluded))
+    }
+
+    /// Lists the partitions of an indexed set from `start` on.
+    pub(crate) fn members(
+        &self,
+        set: PartitionSet,
+        start: Bound<PartitionId>,
+    ) -> impl Iterator<Item = Partition<'_>> {
+        self.index.members(set, start).flat_map(|(block, bits)| self.partitions.select(block, bits))
     }
 
     /// The number of partitions that a broker leads. The count is stored, not computed.

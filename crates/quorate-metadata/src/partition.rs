@@ -8,8 +8,10 @@
 //! directories have four words per replica, and are absent if none is known. The padding has a zero
 //! for each replica outside the ISR, so that a change of only the ISR moves no other row.
 
+mod block;
 pub(crate) mod change;
 pub(crate) mod index;
+pub(crate) mod table;
 
 use std::fmt;
 
@@ -22,6 +24,10 @@ pub const NO_LEADER: i32 = -1;
 const FLAGS: usize = 3;
 const HEADER: usize = 4;
 const LISTS: usize = 6;
+/// The flags of the adding and removing replicas.
+const REASSIGNMENT_LISTS: i32 = 0b00_1100;
+/// The flags of the ELR and the last known ELR.
+const ELR_LISTS: i32 = 0b11_0000;
 /// The flag for leader recovery state 1 (KIP-704). Replay accepts only 0 and 1.
 const RECOVERING: i32 = 1 << LISTS;
 const HAS_DIRECTORIES: i32 = 2 << LISTS;
@@ -62,12 +68,17 @@ impl<'a> Partition<'a> {
         Partition { id, row }
     }
 
+    pub(crate) fn row(&self) -> &'a [i32] {
+        self.row
+    }
+
     /// The topic id and index.
     pub fn id(&self) -> PartitionId {
         self.id
     }
 
     /// The leader's broker id, or [`NO_LEADER`].
+    #[inline]
     pub fn leader(&self) -> i32 {
         self.row[0]
     }
@@ -83,6 +94,7 @@ impl<'a> Partition<'a> {
     }
 
     /// 1 while the leader recovers from an unclean election (KIP-704), otherwise 0.
+    #[inline]
     pub fn leader_recovery_state(&self) -> i8 {
         i8::from(self.row[FLAGS] & RECOVERING != 0)
     }
@@ -126,10 +138,16 @@ impl<'a> Partition<'a> {
     /// Whether a reassignment is in progress.
     #[inline]
     pub fn is_reassigning(&self) -> bool {
-        !self.adding_replicas().is_empty() || !self.removing_replicas().is_empty()
+        self.row[FLAGS] & REASSIGNMENT_LISTS != 0
+    }
+
+    /// Whether the ELR or the last known ELR has a member.
+    fn has_elr(&self) -> bool {
+        self.row[FLAGS] & ELR_LISTS != 0
     }
 
     /// The log directory of each replica (KIP-858), or [`Uuid::ZERO`] where it is unknown.
+    #[inline]
     pub fn directories(&self) -> impl ExactSizeIterator<Item = Uuid> + use<'a> {
         let words = self.directory_words();
         (0..self.replicas().len()).map(move |at| directory(words, at))
@@ -171,7 +189,7 @@ impl<'a> Partition<'a> {
         record.last_known_elr = optional(self.last_known_elr());
     }
 
-    #[inline]
+    #[inline(always)]
     fn directory_words(&self) -> &'a [i32] {
         match self.row[FLAGS] & HAS_DIRECTORIES {
             0 => &[],
@@ -179,7 +197,8 @@ impl<'a> Partition<'a> {
         }
     }
 
-    #[inline]
+    // With a constant number, this compiles to a few instructions.
+    #[inline(always)]
     fn list(&self, number: usize) -> &'a [i32] {
         match self.row[FLAGS] & (1 << number) {
             0 => &[],
@@ -188,11 +207,13 @@ impl<'a> Partition<'a> {
     }
 
     /// Returns the words after the first `count` lists.
-    #[inline]
+    #[inline(always)]
     fn skip_lists(&self, count: usize) -> &'a [i32] {
-        let (mut flags, mut rest) = (self.row[FLAGS] & ((1 << count) - 1), &self.row[HEADER..]);
-        while flags != 0 {
-            (flags, rest) = (flags & (flags - 1), split_list(rest).1);
+        let mut rest = &self.row[HEADER..];
+        for number in 0..count {
+            if self.row[FLAGS] & (1 << number) != 0 {
+                rest = split_list(rest).1;
+            }
         }
         rest
     }

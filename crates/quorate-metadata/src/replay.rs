@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -221,8 +222,9 @@ impl<'a> Replay<'a> {
         for key in configs.map(|(name, _)| key(name)).collect::<Vec<_>>() {
             self.write(Write::Config(key, None));
         }
+        self.state.settle();
         let indexes: Vec<i32> = self.state.topic_partitions(id).map(|p| p.id().index).collect();
-        // Removing from the end of a leaf moves fewer rows.
+        // Removing from the end of a block moves fewer rows.
         for index in indexes.into_iter().rev() {
             self.write(Write::Partition(PartitionId::new(id, index), None));
             self.put_tags((id, Some(index)), UnknownTags::default());
@@ -242,7 +244,9 @@ impl<'a> Replay<'a> {
             check_encodable(record)?;
         }
         self.put_partition(id, |_, row| change::create(record, row))?;
-        self.put_tags((id.topic, Some(id.index)), record.unknown.clone());
+        if !record.unknown.is_empty() || self.state.tags.len() > 0 {
+            self.put_tags((id.topic, Some(id.index)), record.unknown.clone());
+        }
         Ok(())
     }
 
@@ -269,7 +273,8 @@ impl<'a> Replay<'a> {
         };
         self.state.settle();
         let first = only.map(|topic| PartitionId::new(topic, i32::MIN));
-        let ids = self.state.index.members(PartitionSet::WithElr, first);
+        let start = first.map_or(Bound::Unbounded, Bound::Included);
+        let ids = self.state.members(PartitionSet::WithElr, start).map(|partition| partition.id());
         let ids: Vec<_> = ids.take_while(|id| only.is_none_or(|only| only == id.topic)).collect();
         for id in ids {
             self.put_partition(id, |state, row| {
@@ -279,19 +284,19 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Stores the row that `build` appends to an empty buffer.
+    /// Stores the row that `build` writes into a buffer.
+    #[inline]
     fn put_partition(
         &mut self,
         id: PartitionId,
-        build: impl FnOnce(&Metadata, &mut Vec<i32>) -> Result,
+        build: impl FnOnce(&mut Metadata, &mut Vec<i32>) -> Result,
     ) -> Result {
         let mut row = mem::take(&mut self.state.row_buffer);
         build(self.state, &mut row)?;
-        let old = self.state.set_partition(id, Some(&row));
         if let Some(undo) = &mut self.undo {
-            undo.push_back(Write::Partition(id, old));
+            undo.push_back(self.state.inverse_of_partition_write(id));
         }
-        row.clear();
+        self.state.set_partition(id, Some(&row));
         self.state.row_buffer = row;
         Ok(())
     }
@@ -374,18 +379,36 @@ pub(crate) fn decode(value: &[u8]) -> Result<MetadataRecord> {
     Ok(MetadataRecord::decode(Bytes::copy_from_slice(value))?.0)
 }
 
+/// Like [`decode`], for a series of records. Most of them need no allocation.
+#[derive(Default)]
+pub(crate) struct Decoder {
+    plain: PlainDecoder,
+    other: Option<MetadataRecord>,
+}
+
+impl Decoder {
+    #[inline]
+    pub(crate) fn decode(&mut self, value: &[u8]) -> Result<&MetadataRecord> {
+        match self.plain.decode(value) {
+            Some(record) => Ok(record),
+            None => Ok(self.other.insert(decode(value)?)),
+        }
+    }
+}
+
 /// Checks that a snapshot can encode the record.
 fn check_encodable<M: Message>(record: &M) -> Result {
     record.encoded_len(*M::VERSIONS.end())?;
     Ok(())
 }
 
+#[inline]
 fn existing_partition<'a>(
-    state: &'a Metadata,
+    state: &'a mut Metadata,
     record: &'static str,
     id: PartitionId,
 ) -> Result<Partition<'a>> {
-    match state.partition(id) {
+    match state.partitions.get_for_write(id) {
         Some(partition) => Ok(partition),
         None => missing(record, format!("partition {} of topic {}", id.index, id.topic)),
     }

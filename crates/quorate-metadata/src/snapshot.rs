@@ -14,10 +14,9 @@ use quorate_wire::{UnknownTags, Uuid};
 use crate::features::METADATA_VERSION;
 use crate::key::{ConfigKey, Key, TagsKey};
 use crate::metadata::ConfigValue;
+use crate::partition::table;
 use crate::tree::{Map, Packed, Reader};
-use crate::{
-    Broker, Metadata, MetadataVersion, Partition, PartitionId, RecordEncoder, Topic, versions,
-};
+use crate::{Broker, Metadata, MetadataVersion, RecordEncoder, Topic, versions};
 
 /// An iterator over the encoded data records of a snapshot, in Kafka's order of record types.
 ///
@@ -35,7 +34,7 @@ pub struct Snapshot {
     partitions_left: usize,
     /// The last partition, whose lists the next one reuses.
     partition: MetadataRecord,
-    partitions: Reader<PartitionId, Packed<i32>>,
+    partitions: table::Reader,
     tags: Map<TagsKey, UnknownTags>,
     configs: Reader<ConfigKey, Vec<ConfigValue>>,
     encoded: Reader<Key, Vec<Bytes>>,
@@ -100,11 +99,12 @@ impl Snapshot {
 
     fn read_partition(&mut self) -> Option<()> {
         let MetadataRecord::Partition(record) = &mut self.partition else { return None };
-        let (id, row) = self.partitions.read()?;
+        let partition = self.partitions.read()?;
+        let id = partition.id();
         self.partitions_left -= 1;
         // Differs from Kafka, which omits the ELR and the last known leader while that feature is
         // off. They are the only candidates of a partition that was offline when it was turned off.
-        Partition::new(*id, row).copy_to(record);
+        partition.copy_to(record);
         record.unknown = self.tags.get(&(id.topic, Some(id.index))).cloned().unwrap_or_default();
         if versions::partition(record, self.metadata_version) > 0 {
             record.directories.resize(record.replicas.len(), Uuid::ZERO);

@@ -117,7 +117,9 @@ impl Staged {
             Validity::Never => false,
         });
         let Some(committed) = committed else { return false };
-        self.undo.drain(..committed.writes);
+        for _ in 0..committed.writes {
+            self.undo.pop_front();
+        }
         self.configs_end = self.configs_end.saturating_sub(1);
         if self.records.is_empty() {
             self.records.shrink_to(IDLE_CAPACITY);

@@ -120,7 +120,10 @@ fn normalized(name: &str) -> impl Iterator<Item = u8> {
 fn hashes(name: &str) -> (u32, u32) {
     // Fixed keys keep the simulator deterministic.
     let mut hasher = DefaultHasher::new();
-    normalized(name).for_each(|byte| hasher.write_u8(byte));
+    for part in name.as_bytes().split(|byte| matches!(byte, b'.' | b'_')) {
+        hasher.write(part);
+        hasher.write_u8(b'_');
+    }
     let normalized = hasher.finish() as u32;
     hasher.write(name.as_bytes());
     (normalized, hasher.finish() as u32)

@@ -75,7 +75,12 @@ impl<K: Ord + Clone, C: Column> Tree<K, C> {
         self.len
     }
 
+    #[inline]
     pub(crate) fn get(&self, key: &K) -> Option<&C::Item> {
+        // Every partition record looks into the table of unknown tags, which is normally empty.
+        if self.len == 0 {
+            return None;
+        }
         let mut node = &*self.root;
         while !node.is_leaf() {
             node = &node.children[node.child_for(key)];

@@ -16,8 +16,8 @@ impl Metadata {
         if let Some(id) = self.topics.rows.first_difference(&other.topics.rows, PartialEq::eq) {
             return Some(format!("topic {id}: {:?} != {:?}", self.topic(*id), other.topic(*id)));
         }
-        if let Some(id) = self.partitions.first_difference(&other.partitions, PartialEq::eq) {
-            let [ours, theirs] = [self, other].map(|side| side.partition(*id));
+        if let Some(id) = self.partitions.first_difference(&other.partitions) {
+            let [ours, theirs] = [self, other].map(|side| side.partition(id));
             return Some(format!("partition {id}: {ours:?} != {theirs:?}"));
         }
         if let Some(key) = self.tags.first_difference(&other.tags, PartialEq::eq) {
@@ -45,9 +45,10 @@ impl Metadata {
         for topic in self.topics(None) {
             rebuilt.write(Write::Topic(topic.id(), Some(topic.name().to_owned())));
         }
-        for (id, row) in self.partitions.iter() {
+        for partition in self.partitions(None) {
+            let id = partition.id();
             self.topic(id.topic).ok_or_else(|| format!("partition {id} has no topic"))?;
-            rebuilt.write(Write::Partition(*id, Some(row.to_vec())));
+            rebuilt.write(Write::Partition(id, Some(partition.row().to_vec())));
         }
         for (key, value) in self.configs.iter() {
             rebuilt.write(Write::Config(key.clone(), Some(value.clone())));

@@ -22,8 +22,9 @@ pub(crate) enum Write {
 }
 
 impl Metadata {
-    /// Brings the partition index and the topics' partition counts up to date after writes.
+    /// Brings the partitions, their index and the topics' partition counts up to date after writes.
     pub(crate) fn settle(&mut self) {
+        self.partitions.settle();
         self.index.settle();
         self.topics.settle();
     }
@@ -38,7 +39,11 @@ impl Metadata {
                 *name = self.topics.set(*id, name.as_deref());
                 self.summary.counts.topics = self.topics.rows.len();
             }
-            Write::Partition(id, row) => *row = self.set_partition(*id, row.as_deref()),
+            Write::Partition(id, row) => {
+                let inverse = self.inverse_of_partition_write(*id);
+                self.set_partition(*id, row.as_deref());
+                return inverse;
+            }
             Write::Tags(key, tags) => *tags = self.tags.set(key, tags.as_ref()),
             Write::Config(key, value) => *value = self.set_config(key, value.as_ref()),
             Write::Encoded(key, value) => {
@@ -85,31 +90,36 @@ impl Metadata {
         old
     }
 
-    /// Returns the previous row.
-    pub(crate) fn set_partition(
-        &mut self,
-        id: PartitionId,
-        new: Option<&[i32]>,
-    ) -> Option<Vec<i32>> {
+    /// Returns the write that gives a partition its current row again.
+    #[inline]
+    pub(crate) fn inverse_of_partition_write(&mut self, id: PartitionId) -> Write {
+        let current = self.partitions.get_for_write(id);
+        Write::Partition(id, current.map(|partition| partition.row().to_vec()))
+    }
+
+    pub(crate) fn set_partition(&mut self, id: PartitionId, row: Option<&[i32]>) {
         self.revision += 1;
-        let old = self.partitions.set(&id, new);
-        let view = |row| Partition::new(id, row);
-        self.index.update(id, old.as_deref().map(view), new.map(view));
+        let old = self.partitions.get_for_write(id);
+        let new = row.map(|row| Partition::new(id, row));
+        self.index.update(id, old, new);
         let counts = &mut self.summary.counts;
-        for (row, change) in [(new, 1), (old.as_deref(), -1)] {
-            let Some(partition) = row.map(|row| Partition::new(id, row)) else { continue };
-            if partition.replicas().first() != Some(&partition.leader()) {
-                counts.imbalanced_partitions =
-                    counts.imbalanced_partitions.strict_add_signed(change);
-            }
-            if partition.leader() == NO_LEADER {
-                counts.offline_partitions = counts.offline_partitions.strict_add_signed(change);
-            }
+        if let Some(old) = old {
+            counts.imbalanced_partitions -= usize::from(is_imbalanced(old));
+            counts.offline_partitions -= usize::from(old.leader() == NO_LEADER);
+        }
+        if let Some(new) = new {
+            counts.imbalanced_partitions += usize::from(is_imbalanced(new));
+            counts.offline_partitions += usize::from(new.leader() == NO_LEADER);
         }
         if old.is_some() != new.is_some() {
             self.topics.add_to_partition_count(id.topic, if new.is_some() { 1 } else { -1 });
         }
-        self.summary.counts.partitions = self.partitions.len();
-        old
+        self.partitions.set(id, row);
+        counts.partitions = self.partitions.len();
     }
+}
+
+#[inline]
+fn is_imbalanced(partition: Partition<'_>) -> bool {
+    partition.replicas().first() != Some(&partition.leader())
 }

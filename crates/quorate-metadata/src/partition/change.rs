@@ -5,7 +5,7 @@
 use quorate_wire::Uuid;
 use quorate_wire::metadata::{PartitionChangeRecord, PartitionRecord};
 
-use super::{FLAGS, HAS_DIRECTORIES, LISTS, Partition, RECOVERING};
+use super::{HAS_DIRECTORIES, HEADER, LISTS, Partition, RECOVERING};
 use crate::error::ApplyErrorKind;
 
 /// In a change: keep the leader and the leader epoch.
@@ -30,7 +30,7 @@ enum Directories<'a> {
     Stored(&'a [i32]),
 }
 
-/// Validates a partition, and appends its row to the empty `row`.
+/// Validates a partition, and makes `row` its row.
 pub(crate) fn create(record: &PartitionRecord, row: &mut Vec<i32>) -> Result<(), ApplyErrorKind> {
     const NAME: &str = "PartitionRecord";
     check_recovery_state(NAME, record.leader_recovery_state)?;
@@ -53,7 +53,7 @@ pub(crate) fn create(record: &PartitionRecord, row: &mut Vec<i32>) -> Result<(),
     fields.write(NAME, row)
 }
 
-/// Merges a change into a partition, and appends the result to the empty `row`.
+/// Merges a change into a partition, and makes `row` the result.
 pub(crate) fn merge(
     partition: Partition<'_>,
     change: &PartitionChangeRecord,
@@ -105,43 +105,84 @@ pub(crate) fn clear_elr(
 }
 
 impl<'a> Fields<'a> {
+    #[inline(always)]
     fn of(partition: Partition<'a>) -> Fields<'a> {
         Fields {
             leader: partition.leader(),
             leader_epoch: partition.leader_epoch(),
             partition_epoch: partition.partition_epoch(),
             recovery_state: partition.leader_recovery_state(),
-            lists: std::array::from_fn(|number| partition.list(number)),
+            lists: [
+                partition.replicas(),
+                partition.isr(),
+                partition.adding_replicas(),
+                partition.removing_replicas(),
+                partition.elr(),
+                partition.last_known_elr(),
+            ],
             directories: Directories::Stored(partition.directory_words()),
         }
     }
 
+    #[inline(always)]
     fn write(&self, record: &'static str, row: &mut Vec<i32>) -> Result<(), ApplyErrorKind> {
-        let flags = if self.recovery_state == 0 { 0 } else { RECOVERING };
-        row.extend([self.leader, self.leader_epoch, self.partition_epoch, flags]);
-        for (number, list) in self.lists.iter().enumerate().filter(|(_, list)| !list.is_empty()) {
-            row[FLAGS] |= 1 << number;
-            row.push(i32::try_from(list.len()).expect("a record is smaller than 2 GiB"));
-            row.extend_from_slice(list);
+        let [replicas, isr, ..] = self.lists;
+        let directory_count = self.directories.stored_count();
+        check_directories(record, directory_count, replicas)?;
+        let mut flags = if self.recovery_state == 0 { 0 } else { RECOVERING };
+        if directory_count > 0 {
+            flags |= HAS_DIRECTORIES;
         }
-        let lists_end = row.len();
+        let mut len = HEADER + 4 * directory_count + replicas.len().saturating_sub(isr.len());
+        for (number, list) in self.lists.iter().enumerate() {
+            if !list.is_empty() {
+                flags |= 1 << number;
+                len += 1 + list.len();
+            }
+        }
+
+        // Neighboring rows have the same length, so this usually does nothing.
+        row.resize(len, 0);
+        let mut rest = put(row, &[self.leader, self.leader_epoch, self.partition_epoch, flags]);
+        for list in self.lists {
+            if !list.is_empty() {
+                let count = i32::try_from(list.len()).expect("a record is smaller than 2 GiB");
+                rest = put(rest, &[count]);
+                rest = put(rest, list);
+            }
+        }
         match self.directories {
-            Directories::Stored(words) => row.extend_from_slice(words),
-            Directories::New(ids) if ids.iter().all(|id| *id == Uuid::ZERO) => {}
+            Directories::Stored(words) => rest = put(rest, words),
             Directories::New(ids) => {
-                for id in ids {
-                    row.extend(id.0.as_chunks().0.iter().copied().map(i32::from_ne_bytes));
+                for id in &ids[..directory_count] {
+                    let (quarters, _) = id.0.as_chunks();
+                    rest = put(rest, &[0, 1, 2, 3].map(|at| i32::from_ne_bytes(quarters[at])));
                 }
             }
         }
-        let [replicas, isr, ..] = self.lists;
-        if row.len() > lists_end {
-            check_directories(record, (row.len() - lists_end) / 4, replicas)?;
-            row[FLAGS] |= HAS_DIRECTORIES;
-        }
-        row.resize(row.len() + replicas.len().saturating_sub(isr.len()), 0);
+        rest.fill(0);
         Ok(())
     }
+}
+
+impl Directories<'_> {
+    /// The number of directories in the row.
+    #[inline]
+    fn stored_count(&self) -> usize {
+        match self {
+            Directories::Stored(words) => words.len() / 4,
+            Directories::New(ids) if ids.iter().all(|id| *id == Uuid::ZERO) => 0,
+            Directories::New(ids) => ids.len(),
+        }
+    }
+}
+
+/// Copies `words` to the start of `row`, and returns the rest of the row.
+#[inline(always)]
+fn put<'a>(row: &'a mut [i32], words: &[i32]) -> &'a mut [i32] {
+    let (start, rest) = row.split_at_mut(words.len());
+    start.copy_from_slice(words);
+    rest
 }
 
 /// Differs from Kafka: an epoch that overflows is an error. In Kafka it wraps around.

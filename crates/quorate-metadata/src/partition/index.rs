@@ -5,14 +5,12 @@
 
 mod slots;
 
-use std::iter;
+use std::ops::Bound;
 
 use self::slots::Slots;
+use super::block::{bit_of, block_of, blocks_from};
 use super::{NO_LEADER, Partition, PartitionId};
 use crate::tree::Map;
-
-/// The low bits of a partition index select a bit within an index entry.
-const BIT: i32 = 63;
 
 /// A set of partitions that [`Metadata::partitions_in`](crate::Metadata::partitions_in) lists
 /// without scanning the others.
@@ -31,16 +29,19 @@ pub enum PartitionSet {
     WithElr,
 }
 
-/// Bitmaps of 64 consecutive partitions, keyed by the first. No entry is zero.
-type Members = Map<(PartitionSet, PartitionId), u64>;
+/// For each set that has members, their bitmaps by block. No bitmap is zero.
+///
+/// A pass over the partitions goes through several sets at once. With a tree for each, every search
+/// starts where the last one in that set ended.
+type Members = Map<PartitionSet, Map<PartitionId, u64>>;
 
 #[derive(Clone, Default)]
 pub(crate) struct PartitionIndex {
     members: Members,
     /// The number of partitions per leader. No entry is zero.
     leaders: Map<i32, usize>,
-    /// The first partition of the entries in `pending_members`.
-    pending_entry: Option<PartitionId>,
+    /// The block to which `pending_members` applies.
+    pending_block: Option<PartitionId>,
     pending_members: Slots<PartitionSet, BitChange>,
     /// The changes of the leader counts.
     pending_leaders: Slots<i32, isize>,
@@ -59,52 +60,49 @@ impl PartitionIndex {
         self.leaders.get(&broker).copied().unwrap_or(0)
     }
 
-    /// Lists the members of `set` from `first` on, inclusive.
+    /// Lists the members of `set` from `start` on, as blocks with their bitmaps.
     pub(crate) fn members(
         &self,
         set: PartitionSet,
-        first: Option<PartitionId>,
-    ) -> impl Iterator<Item = PartitionId> {
+        start: Bound<PartitionId>,
+    ) -> impl Iterator<Item = (PartitionId, u64)> {
         debug_assert!(self.pending_members.is_empty(), "the index is settled");
-        let start = (set, first.map(entry_of));
-        self.members
-            .seek_past(move |(set, entry)| (*set, Some(*entry)) < start)
-            .take_while(move |((other, _), _)| *other == set)
-            .flat_map(|((_, entry), bits)| {
-                iter::successors(Some(*bits), |bits| Some(bits & (bits - 1)).filter(|b| *b != 0))
-                    .map(|bits| entry.index | bits.trailing_zeros().cast_signed())
-                    .map(|index| PartitionId::new(entry.topic, index))
-            })
-            .skip_while(move |id| Some(*id) < first)
+        let bitmaps = self.members.get(&set).into_iter();
+        let blocks = bitmaps.flat_map(move |bitmaps| blocks_from(bitmaps, start));
+        blocks.map(|(block, bits, in_range)| (block, bits & in_range))
     }
 
     /// Records that a partition was created, changed or removed.
+    #[inline]
     pub(crate) fn update(
         &mut self,
         id: PartitionId,
         old: Option<Partition<'_>>,
         new: Option<Partition<'_>>,
     ) {
-        let both = [old, new];
-        self.update_list(id, PartitionSet::Isr, both.map(|p| p.map_or(&[][..], |p| p.isr())));
-        self.update_list(id, PartitionSet::Elr, both.map(|p| p.map_or(&[][..], |p| p.elr())));
-        let mut update_state = |set, is_member: fn(Partition<'_>) -> bool| {
-            let member = new.is_some_and(is_member);
-            if member != old.is_some_and(is_member) {
-                self.mark(set, id, member);
+        if self.pending_block != Some(block_of(id)) {
+            self.settle_members();
+            self.pending_block = Some(block_of(id));
+        }
+        let old = Indexed::of(old);
+        let new = Indexed::of(new);
+        self.update_list(id, PartitionSet::Isr, old.isr, new.isr);
+        self.update_list(id, PartitionSet::Elr, old.elr, new.elr);
+        if old.is_leaderless() != new.is_leaderless() {
+            self.mark(PartitionSet::Leaderless, id, new.is_leaderless());
+        }
+        if old.is_reassigning != new.is_reassigning {
+            self.mark(PartitionSet::Reassigning, id, new.is_reassigning);
+        }
+        if old.has_elr != new.has_elr {
+            self.mark(PartitionSet::WithElr, id, new.has_elr);
+        }
+        if old.leader != new.leader {
+            if let Some(leader) = old.leader {
+                self.count_leader(leader, -1);
             }
-        };
-        update_state(PartitionSet::Leaderless, |p| p.leader() == NO_LEADER);
-        update_state(PartitionSet::Reassigning, |p| p.is_reassigning());
-        update_state(PartitionSet::WithElr, |p| p.elr().len() + p.last_known_elr().len() > 0);
-
-        let [old, new] = both.map(|partition| partition.map(|partition| partition.leader()));
-        if old != new {
-            if let Some(old) = old {
-                self.count_leader(old, -1);
-            }
-            if let Some(new) = new {
-                self.count_leader(new, 1);
+            if let Some(leader) = new.leader {
+                self.count_leader(leader, 1);
             }
         }
     }
@@ -116,37 +114,41 @@ impl PartitionIndex {
     }
 
     pub(crate) fn difference(&self, other: &PartitionIndex) -> Option<String> {
-        if let Some((set, entry)) = self.members.first_difference(&other.members, u64::eq) {
-            return Some(format!("the index {set:?} near partition {entry}"));
+        let differing = self
+            .members
+            .first_difference(&other.members, |ours, theirs| ours.iter().eq(theirs.iter()));
+        if let Some(set) = differing {
+            return Some(format!("the index {set:?}"));
         }
         let broker = self.leaders.first_difference(&other.leaders, usize::eq)?;
         Some(format!("the leader count of broker {broker}"))
     }
 
+    #[inline(always)]
     fn update_list(
         &mut self,
         id: PartitionId,
-        set: fn(i32) -> PartitionSet,
-        [old, new]: [&[i32]; 2],
+        set: impl Fn(i32) -> PartitionSet,
+        old: &[i32],
+        new: &[i32],
     ) {
-        if old.is_empty() && new.is_empty() {
-            return;
-        }
         // Comparing long lists would take quadratic time, so those are removed and added again.
-        let compare = old.len().min(new.len()) <= 32;
-        for (brokers, others, member) in [(old, new, false), (new, old, true)] {
-            for broker in brokers.iter().filter(|broker| !(compare && others.contains(broker))) {
-                self.mark(set(*broker), id, member);
+        let is_compared = (1..=32).contains(&old.len().min(new.len()));
+        for broker in old {
+            if !is_compared || !new.contains(broker) {
+                self.mark(set(*broker), id, false);
+            }
+        }
+        for broker in new {
+            if !is_compared || !old.contains(broker) {
+                self.mark(set(*broker), id, true);
             }
         }
     }
 
+    /// Changes a partition of the pending block.
+    #[inline(always)]
     fn mark(&mut self, set: PartitionSet, id: PartitionId, member: bool) {
-        let entry = entry_of(id);
-        if self.pending_entry != Some(entry) {
-            self.settle_members();
-            self.pending_entry = Some(entry);
-        }
         let slot = match set {
             PartitionSet::Isr(broker) => broker,
             PartitionSet::Elr(broker) => !broker,
@@ -154,47 +156,74 @@ impl PartitionIndex {
             PartitionSet::Reassigning => 30,
             PartitionSet::WithElr => 31,
         };
-        let evict = |set, change: BitChange| change.write(&mut self.members, set, entry);
-        let (pending, bit) = (self.pending_members.get(slot, set, evict), 1 << (id.index & BIT));
+        let evict = |set, change: BitChange| change.write(&mut self.members, set, block_of(id));
+        let pending = self.pending_members.get(slot, set, evict);
+        let bit = bit_of(id);
         pending.changed |= bit;
         pending.bits = if member { pending.bits | bit } else { pending.bits & !bit };
     }
 
+    #[inline]
     fn count_leader(&mut self, broker: i32, change: isize) {
         let evict = |broker, change| add(&mut self.leaders, broker, change);
         *self.pending_leaders.get(broker, broker, evict) += change;
     }
 
     fn settle_members(&mut self) {
-        let Some(entry) = self.pending_entry.take() else { return };
-        self.pending_members.drain(|set, change| change.write(&mut self.members, set, entry));
+        let Some(block) = self.pending_block.take() else { return };
+        self.pending_members.drain(|set, change| change.write(&mut self.members, set, block));
+    }
+}
+
+/// The properties by which a partition is indexed. The default stands for no partition.
+#[derive(Default)]
+struct Indexed<'a> {
+    leader: Option<i32>,
+    isr: &'a [i32],
+    elr: &'a [i32],
+    is_reassigning: bool,
+    has_elr: bool,
+}
+
+impl<'a> Indexed<'a> {
+    #[inline(always)]
+    fn of(partition: Option<Partition<'a>>) -> Indexed<'a> {
+        let Some(partition) = partition else { return Indexed::default() };
+        Indexed {
+            leader: Some(partition.leader()),
+            isr: partition.isr(),
+            elr: partition.elr(),
+            is_reassigning: partition.is_reassigning(),
+            has_elr: partition.has_elr(),
+        }
+    }
+
+    fn is_leaderless(&self) -> bool {
+        self.leader == Some(NO_LEADER)
     }
 }
 
 impl BitChange {
-    fn write(self, members: &mut Members, set: PartitionSet, entry: PartitionId) {
-        adjust(members, &(set, entry), |old| old & !self.changed | self.bits);
+    fn write(self, members: &mut Members, set: PartitionSet, block: PartitionId) {
+        let Some(bitmaps) = members.get_mut(&set) else {
+            members.set(&set, Some(&Map::default()));
+            return self.write(members, set, block);
+        };
+        // Storing the new bits first saves a second search for a new entry.
+        let old = bitmaps.set(&block, Some(&self.bits)).unwrap_or(0);
+        let bits = old & !self.changed | self.bits;
+        if bits == 0 {
+            bitmaps.set(&block, None);
+        } else if bits != self.bits {
+            bitmaps.set(&block, Some(&bits));
+        }
+        if bitmaps.len() == 0 {
+            members.set(&set, None);
+        }
     }
 }
 
 fn add(leaders: &mut Map<i32, usize>, broker: i32, change: isize) {
-    adjust(leaders, &broker, |count| count.strict_add_signed(change));
-}
-
-fn entry_of(id: PartitionId) -> PartitionId {
-    PartitionId::new(id.topic, id.index & !BIT)
-}
-
-/// Changes a number in a map that omits zeros.
-fn adjust<K, V>(map: &mut Map<K, V>, key: &K, change: impl FnOnce(V) -> V)
-where
-    K: Ord + Clone,
-    V: Copy + Default + PartialEq,
-{
-    let slot = map.get_mut(key);
-    let value = change(slot.as_deref().copied().unwrap_or_default());
-    match (slot, (value != V::default()).then_some(&value)) {
-        (Some(slot), Some(value)) => *slot = *value,
-        (_, value) => _ = map.set(key, value),
-    }
+    let count = leaders.get(&broker).copied().unwrap_or(0).strict_add_signed(change);
+    leaders.set(&broker, (count != 0).then_some(&count));
 }

@@ -18,10 +18,13 @@ pub(crate) trait Column: Clone + Default {
     fn append(&mut self, upper: Self);
 }
 
+/// Without it, a new leaf would be moved for nearly each of its first entries.
+const MIN_GROWTH: usize = 7;
+
 /// Grows by a quarter. Doubling would leave about a third of the image's memory unused.
 pub(super) fn reserve<T>(items: &mut Vec<T>, additional: usize) {
     if items.capacity() - items.len() < additional {
-        items.reserve_exact(additional + items.len() / 4);
+        items.reserve_exact(additional + (items.len() / 4).max(MIN_GROWTH));
     }
 }
 

@@ -21,11 +21,15 @@ fn topic_records(number: i32, indexes: impl Iterator<Item = i32>) -> Vec<Metadat
 
 #[test]
 #[ignore = "slow; the gate runs it"]
-fn a_partition_takes_few_bytes_and_no_allocation_of_its_own() {
-    // Partitions per topic, the distance between their indexes, and the bytes allowed for each.
-    for (size, stride, limit) in
-        [(100, 1, 180), (1, 1, 380), (PARTITIONS, 1, 160), (100, 1 << 24, 280)]
-    {
+fn a_partition_takes_few_bytes_and_shares_the_allocation_of_its_block() {
+    // Partitions per topic, the distance between their indexes, the bytes allowed for each, and the
+    // number of blocks.
+    for (size, stride, limit, blocks) in [
+        (100, 1, 130, 200),
+        (1, 1, 380, 10_000),
+        (PARTITIONS, 1, 120, 157),
+        (100, 1 << 24, 280, 10_000),
+    ] {
         let mut log = Log::at(NEWEST);
         let heap = measure(|| {
             for number in 0..PARTITIONS / size {
@@ -34,7 +38,8 @@ fn a_partition_takes_few_bytes_and_no_allocation_of_its_own() {
         });
         assert_eq!(i32::try_from(log.image.latest().partition_count()), Ok(PARTITIONS));
         assert!(heap.bytes_current < limit * i64::from(PARTITIONS), "topics of {size}: {heap:?}");
-        assert!(heap.count_current < i64::from(PARTITIONS) * 2 / 3, "topics of {size}: {heap:?}");
+        // The trees that lead to the blocks need further allocations.
+        assert!(heap.count_current < blocks * 5 / 3 + 200, "topics of {size}: {heap:?}");
     }
 }
 

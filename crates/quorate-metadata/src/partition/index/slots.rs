@@ -22,13 +22,21 @@ impl<K: PartialEq, V: Default> Slots<K, V> {
     }
 
     /// Returns the value of a key, which starts as the default. Equal keys need equal hashes.
+    #[inline(always)]
     pub(super) fn get(&mut self, hash: i32, key: K, evict: impl FnOnce(K, V)) -> &mut V {
         let index = hash.cast_unsigned() as usize % SLOTS;
+        if self.slots[index].as_ref().is_none_or(|(other, _)| *other != key) {
+            self.claim(index, key, evict);
+        }
+        &mut self.slots[index].as_mut().expect("the key has its slot").1
+    }
+
+    #[inline(never)]
+    fn claim(&mut self, index: usize, key: K, evict: impl FnOnce(K, V)) {
         self.used |= 1 << index;
-        if let Some((other, value)) = self.slots[index].take_if(|(other, _)| *other != key) {
+        if let Some((other, value)) = self.slots[index].replace((key, V::default())) {
             evict(other, value);
         }
-        &mut self.slots[index].get_or_insert_with(|| (key, V::default())).1
     }
 
     /// Evicts all values.
