@@ -29,7 +29,7 @@ pub(crate) fn default_directory(broker: Option<&Broker>) -> Uuid {
 
 /// Whether all log directories of a broker are closed to new replicas (KIP-1066).
 pub(crate) fn is_cordoned(broker: &Broker) -> bool {
-    let mut cordoned = broker.record().cordoned_log_dirs.clone().unwrap_or_default();
+    let Some(mut cordoned) = broker.record().cordoned_log_dirs.clone() else { return false };
     cordoned.sort_unstable();
     let directories = broker.directories();
     !directories.is_empty() && directories.iter().all(|id| cordoned.binary_search(id).is_ok())
@@ -53,6 +53,7 @@ struct Rack {
 impl Rack {
     /// Returns the `nth` replica of a partition in this rack. `leader` is the index of the leader
     /// in `active`, if the leader is in this rack.
+    #[inline]
     fn replica(&self, nth: usize, leader: Option<usize>, shift: usize) -> Option<i32> {
         let (active, fenced) = (self.active.len(), self.fenced.len());
         let rotated = self.visits + shift + nth;
@@ -67,7 +68,12 @@ impl Rack {
 
 /// Returns the `nth` element of a permutation of `0..count` that starts with `first`.
 fn nth_index(first: usize, nth: usize, shift: usize, count: usize) -> usize {
-    if nth == 0 { first } else { (first + 1 + (shift + nth) % (count - 1)) % count }
+    if nth == 0 { first } else { wrap(first + 1 + (shift + nth) % (count - 1), count) }
+}
+
+/// Returns `index % count` for an index below twice the count, without a division.
+fn wrap(index: usize, count: usize) -> usize {
+    if index < count { index } else { index - count }
 }
 
 /// Places partitions one after another, each in time proportional to its replication factor.
@@ -138,6 +144,14 @@ impl Placer {
             self.broker_shift = random_shift(&mut self.random);
         }
         let (leader, home) = self.leaders[position];
+        replicas.clear();
+        // Many clusters have no racks to choose from.
+        if let [rack] = self.racks.as_slice() {
+            let replica =
+                |nth| rack.replica(nth, Some(leader), self.broker_shift).expect("enough brokers");
+            replicas.extend((0..replication_factor).map(replica));
+            return;
+        }
         let count = self.racks.len();
         let (racks, shift) = (&mut self.chosen, self.rack_shift + leader);
         racks.clear();
@@ -147,7 +161,6 @@ impl Placer {
         racks.iter().skip(1).for_each(|rack| self.racks[*rack].visits += 1);
 
         // Take one broker from each rack per pass, and drop the racks that have no more.
-        replicas.clear();
         for nth in 0..replication_factor {
             racks.retain(|&rack| {
                 let leader = (rack == home).then_some(leader);

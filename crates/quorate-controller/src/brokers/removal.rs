@@ -158,6 +158,10 @@ impl Removals {
         self.by_broker.get(&broker).is_some_and(|it| it.failed_directories.contains(&directory))
     }
 
+    pub(crate) fn has_failed_directories(&self, broker: i32) -> bool {
+        self.by_broker.get(&broker).is_some_and(|removal| !removal.failed_directories.is_empty())
+    }
+
     /// Whether a broker is registering after an unclean shutdown.
     pub(crate) fn is_unclean(&self, broker: i32) -> bool {
         self.by_broker.get(&broker).is_some_and(|removal| removal.is_unclean)

@@ -4,24 +4,26 @@
 //! each replica that it creates or deletes. That can stop its offset for minutes without any fault,
 //! while the other brokers have nothing to do.
 
-use std::collections::BTreeMap;
-
 use quorate_metadata::{Metadata, PartitionId};
 use quorate_wire::metadata::{MetadataRecord, PartitionChangeRecord};
 
 /// For each broker that has sent a heartbeat, a counter of the changes that touch its disks. Only
 /// the difference between two readings has a meaning.
+///
+/// The counters are sorted by broker. Every new replica needs a search, which is slower in a map.
 #[derive(Default)]
-pub(crate) struct Workload(BTreeMap<i32, u64>);
+pub(crate) struct Workload(Vec<(i32, u64)>);
 
 impl Workload {
     /// Starts to count for a registered broker, unless that has begun.
     pub(super) fn watch(&mut self, broker: i32) {
-        self.0.entry(broker).or_default();
+        if let Err(at) = self.search(broker) {
+            self.0.insert(at, (broker, 0));
+        }
     }
 
     pub(super) fn total(&self, broker: i32) -> u64 {
-        self.0.get(&broker).copied().unwrap_or(0)
+        self.search(broker).map_or(0, |at| self.0[at].1)
     }
 
     /// Counts any record. Call it before the replay.
@@ -33,7 +35,9 @@ impl Workload {
                     partition.replicas().iter().for_each(|&broker| self.add(broker));
                 }
             }
-            MetadataRecord::UnregisterBroker(broker) => _ = self.0.remove(&broker.broker_id),
+            MetadataRecord::UnregisterBroker(broker) => {
+                self.0.retain(|(id, _)| *id != broker.broker_id);
+            }
             _ => self.on_creation(record),
         }
     }
@@ -61,8 +65,12 @@ impl Workload {
     }
 
     fn add(&mut self, broker: i32) {
-        if let Some(total) = self.0.get_mut(&broker) {
-            *total += 1;
+        if let Ok(at) = self.search(broker) {
+            self.0[at].1 += 1;
         }
+    }
+
+    fn search(&self, broker: i32) -> Result<usize, usize> {
+        self.0.binary_search_by_key(&broker, |(id, _)| *id)
     }
 }

@@ -203,7 +203,9 @@ impl<'a> Change<'a> {
     /// Returns a record with the changed fields, without the partition's id and directories.
     pub(super) fn to_record(&self, version: MetadataVersion) -> PartitionChangeRecord {
         let current = self.current;
-        let changed = |next: &[i32], current: &[i32]| (next != current).then(|| next.to_vec());
+        // Comparing slices calls `memcmp`, which is slow for empty ones on some processors.
+        let changed =
+            |next: &[i32], current: &[i32]| next.iter().ne(current).then(|| next.to_vec());
         let mut record = PartitionChangeRecord {
             isr: changed(&self.isr, current.isr()),
             replicas: changed(&self.assignment.replicas, current.replicas()),

@@ -1,5 +1,7 @@
 //! Builds partition change records from the latest state and the broker removals in progress.
 
+mod ordinary;
+
 use std::cell::Cell;
 use std::hint::black_box;
 
@@ -55,6 +57,7 @@ struct Replica<'t> {
     broker: Option<&'t Broker>,
     is_active: bool,
     is_unregistering: bool,
+    has_failed_directories: bool,
     renames_directories: bool,
     /// The directories of a registration in progress, if any.
     next_directories: &'t [Uuid],
@@ -119,8 +122,9 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         let step: Vec<_> = partitions.by_ref().take(limit).collect();
         // The cache misses of a short loop overlap. Between changes, each would be waited for.
         step.iter().for_each(|partition| _ = black_box(partition.directories().last()));
+        self.records.reserve(step.len());
         for &partition in &step {
-            self.change(partition, Target::default());
+            self.follow_brokers(partition);
         }
         partitions.next().and(step.last().map(Partition::id))
     }
@@ -134,7 +138,7 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         let all: Vec<_> = partitions.by_ref().take(limit).collect();
         let fits = partitions.next().is_none();
         if fits {
-            all.into_iter().for_each(|it| _ = self.change(it, Target::default()));
+            all.into_iter().for_each(|partition| self.follow_brokers(partition));
         }
         fits
     }
@@ -371,18 +375,24 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
 
     /// Whether a broker's replica in this directory may be in an ISR.
     pub(super) fn is_available(&self, broker: i32, directory: Uuid) -> bool {
-        (self.unfenced == Some(broker) || self.replica(broker).is_active)
-            && !self.is_lost(broker, directory)
+        self.is_active(broker) && !self.is_lost(broker, directory)
+    }
+
+    #[inline]
+    fn is_active(&self, broker: i32) -> bool {
+        self.unfenced == Some(broker) || self.replica(broker).is_active
     }
 
     /// Whether a broker's copy of a log in this directory is known to be out of reach: the
     /// directory has failed or was removed, or the broker is unregistered.
+    #[inline(always)]
     fn is_lost(&self, id: i32, directory: Uuid) -> bool {
-        let Replica { broker, next_directories, is_unregistering, .. } = self.replica(id);
+        let Replica { broker, next_directories, is_unregistering, has_failed_directories, .. } =
+            self.replica(id);
         broker.is_none_or(|broker| !is_online(broker.directories(), directory))
             || !is_online(next_directories, directory)
             || is_unregistering
-            || self.removals.has_failed(id, directory)
+            || (has_failed_directories && self.removals.has_failed(id, directory))
     }
 
     /// Whether a replica that moves to this directory may be empty. A broker that no longer has a
@@ -411,27 +421,29 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         self.replica(id).broker
     }
 
+    #[inline(always)]
     fn replica(&self, id: i32) -> Replica<'t> {
         let slot = &self.replicas[id.cast_unsigned() as usize % BROKER_SLOTS];
-        slot.get().filter(|replica| replica.id == id).unwrap_or_else(|| {
-            let broker = self.turn.latest().broker(id);
-            let is_active = broker.is_some_and(|broker| self.removals.is_active(broker));
-            let is_unregistering = self.removals.is_unregistering(id);
-            let next_directories =
-                self.removals.registration(id).map_or(&[][..], |it| &it.log_dirs);
-            let renames_directories =
-                broker.is_some_and(|it| self.removals.renames_directories(it));
-            let replica = Replica {
-                id,
-                broker,
-                is_active,
-                is_unregistering,
-                renames_directories,
-                next_directories,
-            };
-            slot.set(Some(replica));
-            replica
-        })
+        if slot.get().is_none_or(|replica| replica.id != id) {
+            slot.set(Some(self.look_up(id)));
+        }
+        slot.get().expect("the slot is filled")
+    }
+
+    #[cold]
+    fn look_up(&self, id: i32) -> Replica<'t> {
+        let broker = self.turn.latest().broker(id);
+        let registration = self.removals.registration(id);
+        Replica {
+            id,
+            broker,
+            is_active: broker.is_some_and(|broker| self.removals.is_active(broker)),
+            is_unregistering: self.removals.is_unregistering(id),
+            has_failed_directories: self.removals.has_failed_directories(id),
+            renames_directories: broker
+                .is_some_and(|broker| self.removals.renames_directories(broker)),
+            next_directories: registration.map_or(&[], |request| &request.log_dirs),
+        }
     }
 
     fn rules(&mut self, topic: Uuid) -> Rules {

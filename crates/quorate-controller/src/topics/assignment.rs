@@ -143,8 +143,12 @@ impl Assigner {
                 record.isr.clear();
                 record.directories.clear();
                 for broker in record.replicas.iter().filter_map(|&id| find(&self.brokers, id)) {
-                    record.isr.extend(broker.is_active.then_some(broker.id));
-                    record.directories.extend(self.has_directories.then_some(broker.directory));
+                    if broker.is_active {
+                        record.isr.push(broker.id);
+                    }
+                    if self.has_directories {
+                        record.directories.push(broker.directory);
+                    }
                 }
                 (record.topic_id, record.partition_id) = (topic_id, index);
                 let promoted = record.isr.iter().find(|id| !self.demoted.contains(id));

@@ -18,7 +18,7 @@ use crate::active::Active;
 use crate::audit::{audit, log_config};
 use crate::authorizer::{Operation, Resource};
 use crate::configs::schema::{MIN_INSYNC_REPLICAS, TOPIC_CONFIGS};
-use crate::configs::{self, Source, TopicConfigs, check_topic_configs};
+use crate::configs::{self, Source, TopicConfigs};
 use crate::error::{ApiError, code};
 use crate::quotas::MutationQuota;
 use crate::request::Responder;
@@ -93,9 +93,10 @@ fn create_all(
     check_partition_count(counts, "partitions")?;
 
     let mut assigner = Assigner::new(active, turn);
+    let defaults = active.topic_defaults.refresh(turn);
     let mut outcomes = Vec::new();
     for topic in allowed {
-        let outcome = validate(turn, &assigner, topic)
+        let outcome = validate(turn, &assigner, defaults, topic)
             .and_then(|new| quota.charge(new.layout.partitions).map(|()| new));
         if let Err(error) = &outcome {
             warn_if_internal(turn, &topic.name, error);
@@ -105,7 +106,6 @@ fn create_all(
 
     let valid: Vec<_> = outcomes.iter().filter_map(|(_, outcome)| outcome.as_ref().ok()).collect();
     check_size(turn, &valid)?;
-    let defaults = active.topic_defaults.refresh(turn);
     check_response_size(defaults.entries(), valid.len())?;
     let count = valid.iter().map(|topic| 1 + topic.layout.partitions).sum();
     let has_elr = turn.latest().elr_enabled();
@@ -158,6 +158,7 @@ fn warn_if_internal(turn: &mut Turn<'_, '_>, name: &str, error: &ApiError) {
 fn validate<'a>(
     turn: &mut Turn<'_, '_>,
     assigner: &Assigner,
+    defaults: &TopicDefaults,
     topic: &'a CreatableTopic,
 ) -> Result<NewTopic<'a>, ApiError> {
     check_new_name(turn.latest(), &topic.name)?;
@@ -173,7 +174,7 @@ fn validate<'a>(
         let message = format!("Null value not supported for topic configs: {}", nulls.join(","));
         return Err(ApiError::new(code::INVALID_CONFIG, message));
     }
-    check_topic_configs(turn, &configs)?;
+    defaults.check(turn, &configs)?;
     let layout = assigner.layout(turn.config, topic)?;
     Ok(NewTopic { name: &topic.name, id: turn.random_uuid(), configs, layout })
 }

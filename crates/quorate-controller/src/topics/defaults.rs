@@ -5,7 +5,8 @@ use quorate_wire::codec::PreEncoded;
 use quorate_wire::message::{CreatableTopicConfigs, CreateTopicsResponse};
 
 use crate::configs::schema::TOPIC_CONFIGS;
-use crate::configs::{self, Source};
+use crate::configs::{self, Source, TopicConfigs, check_topic_configs};
+use crate::error::ApiError;
 use crate::turn::Turn;
 
 /// A cache of the inherited configs.
@@ -16,6 +17,8 @@ pub(crate) struct TopicDefaults {
     entries: Vec<CreatableTopicConfigs>,
     /// The encoded array of the entries that are not internal.
     encoded: PreEncoded<Vec<CreatableTopicConfigs>>,
+    /// The error of a topic that sets no configs, if the defaults contradict each other.
+    conflict: Option<ApiError>,
 }
 
 impl TopicDefaults {
@@ -38,8 +41,21 @@ impl TopicDefaults {
                 TOPIC_CONFIGS.iter().zip(&self.entries).filter(|(it, _)| !it.is_internal());
             let listed = listed.map(|(_, entry)| entry.clone()).collect();
             self.encoded = PreEncoded::new::<CreateTopicsResponse>(listed);
+            self.conflict = check_topic_configs(turn, &TopicConfigs::new()).err();
         }
         self
+    }
+
+    /// Checks a new topic's own configs on top of these defaults.
+    pub(super) fn check(
+        &self,
+        turn: &Turn<'_, '_>,
+        own: &TopicConfigs<'_>,
+    ) -> Result<(), ApiError> {
+        if own.is_empty() {
+            return self.conflict.clone().map_or(Ok(()), Err);
+        }
+        check_topic_configs(turn, own)
     }
 
     /// The effective configs of a topic that sets none, in the order of [`TOPIC_CONFIGS`].
