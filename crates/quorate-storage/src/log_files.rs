@@ -74,7 +74,8 @@ pub enum Unsound {
 
 /// How many batches are read ahead at most, and when no more are for their size.
 const AHEAD: usize = 256;
-const AHEAD_BYTES: u64 = 1 << 20;
+/// Below the size of a read, so that the rest of that read does not cause a second one.
+const AHEAD_BYTES: u64 = 896 << 10;
 
 /// How often places are read again that a writer changes meanwhile, before what is read of the file is enough.
 pub(crate) const MAX_RETRIES: u32 = 20;

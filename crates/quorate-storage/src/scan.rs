@@ -130,7 +130,10 @@ impl<'a, F: File> Scan<'a, F> {
                 let available = usize::try_from(left).unwrap_or(usize::MAX);
                 return Err(self.corrupt(&BatchError::Incomplete { needed: len, available }));
             }
-            self.read_ahead(len.max(self.chunk))?;
+            // The part of a batch at the end of a read is read again. Among large batches that
+            // would be much of the file, so those are read one by one, each with the next header.
+            let is_large = len > self.chunk / 8;
+            self.read_ahead(if is_large { len + HEADER_LEN } else { self.chunk })?;
         }
         let (batch, rest) = parse(&self.ahead).map_err(|error| self.corrupt(&error))?;
         let position = self.position;
