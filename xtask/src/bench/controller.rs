@@ -43,6 +43,9 @@ pub(crate) struct Options {
     /// The number of rounds.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
+    /// Also measure this `quorate`, such as the last release, and compare the two in each round.
+    #[arg(long, value_name = "FILE")]
+    baseline: Option<PathBuf>,
     #[command(flatten)]
     measured: harness::Measured,
     #[command(flatten)]
@@ -56,9 +59,17 @@ enum System {
     Java,
     /// Apache Kafka with `controller.quorum.append.linger.ms=0`.
     JavaNoLinger,
+    #[value(skip)]
+    Baseline,
 }
 
-const NAMES: [&str; 3] = ["Quorate", "Java", "Java, linger 0"];
+impl System {
+    fn is_java(self) -> bool {
+        matches!(self, System::Java | System::JavaNoLinger)
+    }
+}
+
+const NAMES: [&str; 4] = ["Quorate", "Java", "Java, linger 0", "Baseline"];
 
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
 enum Row {
@@ -102,7 +113,13 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         true => (&[System::Quorate][..], 2000, 500, 1),
         false => (&options.systems[..], options.partitions, options.topics, options.rounds),
     };
-    let has_java = systems.iter().any(|system| *system != System::Quorate);
+    let mut systems = systems.to_vec();
+    if let Some(baseline) = &options.baseline {
+        ensure!(baseline.is_file(), "--baseline {} is not a file", baseline.display());
+        ensure!(systems.contains(&System::Quorate), "--baseline needs quorate in --systems");
+        systems.insert(0, System::Baseline);
+    }
+    let has_java = systems.iter().any(|system| system.is_java());
     let release = has_java.then(|| Release::installed(KAFKA)).transpose()?;
     let binary = options.measured.binary("bench controller", options.quick)?;
     let bench = Bench { options, binary, release, partitions, topics };
@@ -115,18 +132,34 @@ pub(crate) fn run(options: &Options) -> Result<String> {
             number(topics as f64),
         ));
         for round in 1..=rounds {
-            for &system in systems {
+            for &system in &systems {
                 let name = NAMES[system as usize];
                 println!("bench controller: round {round}, {name} ...");
                 let sample = bench.measure(report, system).context(name)?;
                 report.add(TABLE, round, sample.label("System", name));
             }
+            // A system can gain or lose from the one before it.
+            systems.reverse();
+        }
+        if options.baseline.is_some() {
+            compare_with_baseline(report, rounds);
         }
         if has_java && systems.contains(&System::Quorate) {
             judge(report, &options.rows);
         }
         Ok(())
     })
+}
+
+fn compare_with_baseline(report: &mut Report, rounds: u32) {
+    for figure in [CREATE, RESIDENT, PEAK, FENCE, WAIT, RESTART, FAILOVER, RATE, CPU] {
+        let series = |system: System| report.series(TABLE, &[NAMES[system as usize]], figure);
+        let values = ratios(&series(System::Quorate), &series(System::Baseline));
+        for (round, ratio) in (1..=rounds).zip(values) {
+            let sample = Sample::default().label("Figure", figure).with("Ratio", ratio);
+            report.add("Quorate / baseline", round, sample);
+        }
+    }
 }
 
 fn judge(report: &mut Report, rows: &[Row]) {
@@ -193,7 +226,7 @@ impl Bench<'_> {
     }
 
     fn start(&self, system: System, dir: &Path, controllers: usize) -> Result<Load> {
-        let spec = match self.release.as_ref().filter(|_| system != System::Quorate) {
+        let spec = match self.release.as_ref().filter(|_| system.is_java()) {
             None => quorate(),
             Some(release) => {
                 let linger = if system == System::Java { 25 } else { 0 };
@@ -201,7 +234,11 @@ impl Bench<'_> {
                 NodeSpec::java(release).kafka_opts(JVM).properties(PROPERTIES).properties(&linger)
             }
         };
-        Load::start(&self.binary, dir, &vec![spec; controllers], 10)
+        let binary = match &self.options.baseline {
+            Some(baseline) if system == System::Baseline => &baseline.canonicalize()?,
+            _ => &self.binary,
+        };
+        Load::start(binary, dir, &vec![spec; controllers], 10)
     }
 
     fn single(&self, system: System, dir: &Path, mut sample: Sample) -> Result<Sample> {
@@ -212,7 +249,7 @@ impl Bench<'_> {
         if self.has(Row::Memory) {
             load.settle()?;
             sample = sample.with(RESIDENT, mib(load.cluster.usage(1)?.resident_kib));
-            if system != System::Quorate {
+            if system.is_java() {
                 sample = sample.with(HEAP, live_heap(load.cluster.process(1)?.id())?);
             }
         }
@@ -232,7 +269,7 @@ impl Bench<'_> {
             sample = sample.with(RESTART, load.restart()?.as_secs_f64());
         }
         // Java has no request for a snapshot. This comes last, so that it affects no other row.
-        if self.has(Row::Memory) && system == System::Quorate {
+        if self.has(Row::Memory) && !system.is_java() {
             if self.has(Row::Fence) {
                 load.unfence(FIRST_BROKER)?;
                 load.expand_isrs()?;

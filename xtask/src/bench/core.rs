@@ -4,6 +4,9 @@
 //! allocations, and the other repeats one operation under valgrind. The instruction count is the
 //! difference between N and 2N repetitions, so startup does not count. It is the same on every run,
 //! and `bench/core/instructions.json` has the baseline.
+//!
+//! The package `quorate-bench-controller` adds the controller's three bulk operations. valgrind
+//! counts only the function of one of them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -27,7 +30,8 @@ The run fails if:
   - the core allocates more than once per round (for the batch's records);
   - core and caller together allocate more than once per record plus three times per round
     (for each proposal, the batch and two Fetch responses);
-  - an instruction count is more than 5% above bench/core/instructions.json.
+  - an instruction count is more than 5% above bench/core/instructions.json, or 10% for the
+    controller's creation, fencing and restart (the package quorate-bench-controller).
 
 Counting instructions needs valgrind. For a profile, run:
   callgrind_annotate target/bench-core/append.out";
@@ -62,9 +66,29 @@ const COUNTED: [(&str, u64, &str); 4] = [
     ("round-of-64", 250, "one round of 64 records, all three replicas"),
 ];
 
+/// The controller's counts include its allocator and the C library, which differ between machines.
+const CONTROLLER_MARGIN_PERCENT: f64 = 10.0;
+
+/// Enough for a fencing in steps, and a snapshot of several batches.
+const PARTITIONS: u64 = 50_000;
+
+/// The functions of `bench-controller-instructions`, and their descriptions.
+const CONTROLLER_COUNTED: [(&str, &str); 3] = [
+    ("create", "creating 50,000 partitions, per partition"),
+    ("fence", "fencing one of their ten brokers, per partition"),
+    ("restart", "checking and loading their snapshot and log, per partition"),
+];
+
 /// Measures the core and compares it with its bounds.
 pub(crate) fn run(options: &Options) -> Result<String> {
     succeed(cargo().args(["build", "--quiet", "--release", "--package", "quorate-bench-core"]))?;
+    succeed(cargo().args([
+        "build",
+        "--quiet",
+        "--release",
+        "--package",
+        "quorate-bench-controller",
+    ]))?;
     harness::run("core", &Output::default(), |report| {
         allocations(report, &lines("bench-core-allocations", &SIZES)?)?;
         let counts = instructions()?;
@@ -132,18 +156,35 @@ fn instructions() -> Result<BTreeMap<&'static str, u64>> {
         let more = twice.checked_sub(once).context("more repetitions take fewer instructions")?;
         counts.insert(what, (more + times / 2) / times);
     }
+    for (what, _) in CONTROLLER_COUNTED {
+        let mut valgrind = callgrind(&dir.join(format!("{what}.out")));
+        valgrind.arg(format!("--toggle-collect=bench_controller_instructions::{what}"));
+        valgrind.arg(binary("bench-controller-instructions")).arg(PARTITIONS.to_string()).arg(&dir);
+        let count = collected(what, &mut valgrind)? / PARTITIONS;
+        ensure!(count > 0, "valgrind did not find the function {what}");
+        counts.insert(what, count);
+    }
     Ok(counts)
 }
 
 /// All instructions of a program that does it so many times.
 fn collect(what: &str, times: u64, profile: &Path) -> Result<u64> {
+    let mut valgrind = callgrind(profile);
+    valgrind.arg(binary("bench-core-instructions")).args([what, &times.to_string()]);
+    collected(what, &mut valgrind)
+}
+
+fn callgrind(profile: &Path) -> Command {
     let mut valgrind = Command::new("valgrind");
     valgrind
         .arg("--tool=callgrind")
         .arg(format!("--callgrind-out-file={}", profile.display()))
-        .arg(binary("bench-core-instructions"))
-        .args([what, &times.to_string()])
         .stdin(Stdio::null());
+    valgrind
+}
+
+/// Runs valgrind, and returns its count.
+fn collected(what: &str, valgrind: &mut Command) -> Result<u64> {
     let ended = valgrind.output().context("valgrind does not start: apt-get install valgrind")?;
     let printed = String::from_utf8_lossy(&ended.stderr);
     ensure!(
@@ -166,21 +207,23 @@ fn compare(report: &mut Report, counts: &BTreeMap<&str, u64>) -> Result<()> {
     let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
     let limits: Value = serde_json::from_str(&text).with_context(|| path.display().to_string())?;
     let (theirs, ours) = (limits["rustc"].as_str().unwrap_or("?"), rustc());
-    for (what, _, told) in COUNTED {
+    let core = COUNTED.map(|(what, _, told)| (what, told, MARGIN_PERCENT));
+    let controller = CONTROLLER_COUNTED.map(|(what, told)| (what, told, CONTROLLER_MARGIN_PERCENT));
+    for (what, told, margin) in core.into_iter().chain(controller) {
         let now = *counts.get(what).context("everything is counted")?;
         let filed = limits["instructions"][what].as_u64();
         let filed = filed.with_context(|| format!("{}: no {what}", path.display()))?;
         let percent = (now as f64 / filed as f64 - 1.0) * 100.0;
         let sample = Sample::default().label("Work", told).with("Now", now as f64);
         report.add("Instructions", 1, sample.with("On file", filed as f64));
-        require(report, format!("Added instructions of {what}, %"), MARGIN_PERCENT, percent);
-        if percent > MARGIN_PERCENT {
+        require(report, format!("Added instructions of {what}, %"), margin, percent);
+        if percent > margin {
             println!(
                 "{what} takes more instructions than on file ({theirs} there, {ours} here). See \
                  `callgrind_annotate target/bench-core/{what}.out`. If the rise is intended, run \
                  `cargo xtask bench core --update` and commit the file."
             );
-        } else if percent < -MARGIN_PERCENT {
+        } else if percent < -margin {
             println!("\n{what} has become cheaper: keep it so with --update");
         }
     }
