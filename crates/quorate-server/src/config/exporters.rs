@@ -103,7 +103,7 @@ impl Config {
 
     pub(super) fn strimzi_reporter(&self) -> Result<Option<Exporter>, Error> {
         let properties = &self.properties;
-        let is_enabled = properties.get(ENABLE).is_none() || properties.flag(ENABLE)?;
+        let is_enabled = properties.flag(ENABLE)?;
         if !is_enabled || !has_class(properties, KAFKA_REPORTER) {
             return Ok(None);
         }

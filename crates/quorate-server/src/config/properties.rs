@@ -201,11 +201,12 @@ impl Properties {
         number.ok_or_else(|| self.failure(format!("{key} is missing")))
     }
 
-    /// Returns a Boolean whose default is false.
+    /// Returns a Boolean, or its default in `keys.txt`. Without one, that is false.
     pub(crate) fn flag(&self, key: &str) -> Result<bool, Error> {
         match self.text(key)?.map(str::to_lowercase).as_deref() {
             Some("true") => Ok(true),
-            None | Some("false") => Ok(false),
+            Some("false") => Ok(false),
+            None => Ok(keys::find(key).is_some_and(|row| row.default == "true")),
             Some(_) => Err(self.bad(key, "is not a Boolean").next("use true or false")),
         }
     }

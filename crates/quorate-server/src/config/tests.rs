@@ -41,6 +41,19 @@ fn without(key: &str) -> Result<Config, String> {
 }
 
 #[test]
+fn an_absent_switch_has_its_documented_default() {
+    let config = with("").expect("good");
+    assert!(config.quorum.pipelining);
+    for (key, row) in keys::TABLE.iter() {
+        if let Ok(default) = row.default.parse::<bool>() {
+            assert_eq!(config.properties.flag(key).ok(), Some(default), "{key}");
+        }
+    }
+    let off = with("quorate.replication.pipelining.enable=false").expect("good");
+    assert!(!off.quorum.pipelining);
+}
+
+#[test]
 fn defaults_are_kafkas_except_the_linger() {
     let config = with("").expect("good");
     assert!(config.controller && !config.broker && config.warnings.is_empty());
