@@ -50,6 +50,13 @@ pub enum Command {
     /// Like `BeginRead`, but the round does not wait for those in flight.
     BeginOverlappingRead,
     SnapshotVoters(Option<VoterSet>),
+    /// The host of this epoch's leader has stopped, or has resumed, acknowledging packets. Repeat
+    /// it while the host is silent, and follow it with a [`Tick`](Input::Tick).
+    #[doc(hidden)]
+    LeaderHost {
+        epoch: Epoch,
+        is_silent: bool,
+    },
 }
 
 /// The immediate result of a [`Command`]. All later effects are in the [`Output`].
@@ -95,6 +102,9 @@ impl Replica {
                 _ => self.set_last_batch(batch),
             },
             Command::SnapshotVoters(voters) => self.set_snapshot_voters(voters),
+            Command::LeaderHost { epoch, is_silent } => {
+                return self.on_leader_host(now, epoch, is_silent);
+            }
             Command::Restart(recovered, loss) => {
                 let (config, outbox) = (self.config.clone(), self.outbox.restarted());
                 let known = Committed { is_exact: false, ..self.known_committed() };

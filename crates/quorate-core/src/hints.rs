@@ -10,6 +10,9 @@
 //! won within a few δ, or the leader rejects it, the voter returns to Follower with its old fetch
 //! deadline. Each further hint begins another round, with exponential backoff.
 //!
+//! A leader's host that stops acknowledging packets is a hint too (ADR 24). The network layer
+//! repeats that hint while it holds, and withdraws it when the host responds.
+//!
 //! A false hint cannot depose a live leader: the voters that fetch from it reject the pre-vote, and
 //! a hinted round never falls back to a real election for a peer that lacks pre-vote support.
 //!
@@ -21,13 +24,14 @@
 
 use core::time::Duration;
 
+use crate::command::Reply;
 use crate::config::Config;
-use crate::ids::{Instant, NodeId};
+use crate::ids::{Epoch, Instant, NodeId};
 use crate::io::Destination;
 use crate::message::{ErrorCode, Unreachable};
 use crate::outbox::{Context, RequestKind};
 use crate::replica::Replica;
-use crate::role::{EarlyRound, Role};
+use crate::role::{EarlyRound, HostHint, Role};
 
 /// Round trips per δ, rounded up: connect, ApiVersions, the pre-vote, and half for the Vote.
 const ROUND_TRIPS: u32 = 4;
@@ -98,17 +102,65 @@ impl Replica {
         let rounds = match &mut self.role {
             Role::Follower(role) if takes_hints && role.leader == peer => match why {
                 Unreachable::Reset => return role.on_reset(),
-                Unreachable::Refused => role.refusal_hint(),
+                Unreachable::Refused => role.rounds_for_hint(),
                 _ => None,
             },
             _ => None,
         };
-        let Some(rounds) = rounds else { return false };
-        let campaign_at = now + self.hinted_wait(rounds, peer);
-        if let Role::Follower(role) = &mut self.role {
-            role.on_refused(campaign_at);
+        if let Some(rounds) = rounds {
+            self.take_hint(now, peer, rounds, HostHint::None);
         }
         false
+    }
+
+    fn take_hint(&mut self, now: Instant, leader: NodeId, rounds: u32, host: HostHint) {
+        let campaign_at = now + self.hinted_wait(rounds, leader);
+        if let Role::Follower(role) = &mut self.role {
+            role.on_hint(campaign_at, host);
+        }
+    }
+
+    /// The epoch and its leader, if the loss of that leader's host could start an early election.
+    #[doc(hidden)]
+    pub fn leader_to_probe(&self, now: Instant) -> Option<(Epoch, NodeId)> {
+        let leader = match &self.role {
+            Role::Follower(role) if role.expects_leader(now) => role.leader,
+            Role::Prospective(role) if role.is_hinted() => role.leader?,
+            _ => return None,
+        };
+        // Observers do not campaign, and the probes of thousands would burden the leader.
+        if self.config.hint_delay.is_zero() || !self.is_voter() {
+            return None;
+        }
+        // One of two voters can elect nobody.
+        let voters = self.voters.voters();
+        let others = voters.ids().filter(|id| *id != leader).count();
+        (others >= voters.majority()).then_some((self.epoch, leader))
+    }
+
+    /// Takes or withdraws the hint that the leader's host is silent. The next tick acts on it.
+    pub(crate) fn on_leader_host(&mut self, now: Instant, epoch: Epoch, is_silent: bool) -> Reply {
+        let Some((_, leader)) = self.leader_to_probe(now) else { return Reply::Declined };
+        if epoch != self.epoch {
+            return Reply::Declined;
+        }
+        match &mut self.role {
+            Role::Follower(role) if is_silent => {
+                let Some(rounds) = role.rounds_for_hint() else { return Reply::Declined };
+                self.take_hint(now, leader, rounds, HostHint::Silent);
+            }
+            // A live host does not refute a refused connection, so that hint stays.
+            Role::Follower(role) if role.host == HostHint::Silent => role.withdraw_hint(),
+            Role::Prospective(role) if !is_silent => match &mut role.early {
+                Some(early) if early.host == HostHint::Silent => {
+                    early.host = HostHint::Withdrawn;
+                    role.election_deadline = now;
+                }
+                _ => return Reply::Declined,
+            },
+            _ => return Reply::Declined,
+        }
+        Reply::Done
     }
 
     pub(crate) fn early(&self, now: Instant) -> Option<EarlyRound> {

@@ -3,6 +3,7 @@
 // The reasons of `Event::Role`.
 pub const STARTED: &str = "started";
 pub const LEADER_REFUSES_CONNECTIONS: &str = "the leader refuses connections";
+pub const LEADER_HOST_SILENT: &str = "the leader's host is silent";
 pub const PRE_VOTE_LOST: &str = "lost the pre-vote";
 pub const PRE_VOTE_TIMEOUT: &str = "pre-vote timeout";
 pub const PRE_VOTE_UNSUPPORTED: &str = "a voter does not support pre-vote";

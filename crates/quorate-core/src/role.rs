@@ -25,7 +25,7 @@ mod unattached;
 
 pub(crate) use candidate::Candidate;
 pub(crate) use download::{Download, DownloadBackoff, Mismatch};
-pub(crate) use follower::Follower;
+pub(crate) use follower::{Follower, HostHint};
 pub(crate) use leader::{
     Change, ChangeKind, Leader, Parked, Reassignment, Stage, TargetRequest, Window,
 };

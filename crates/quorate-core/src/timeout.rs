@@ -9,7 +9,7 @@ use crate::message::Unreachable;
 use crate::outbox::Context;
 use crate::reasons;
 use crate::replica::{Replica, Shutdown};
-use crate::role::{Role, Window};
+use crate::role::{HostHint, Role, Window};
 
 /// The longest time for which a stopping sole voter waits for its observers.
 const OBSERVER_DRAIN: Duration = Duration::from_secs(1);
@@ -65,6 +65,9 @@ impl Replica {
                     }
                     let reason = match role.early(now) {
                         Some(early) if early.handed_over => "the leader has handed over",
+                        Some(early) if early.host == HostHint::Silent => {
+                            reasons::LEADER_HOST_SILENT
+                        }
                         Some(_) => reasons::LEADER_REFUSES_CONNECTIONS,
                         None => "fetch timeout",
                     };

@@ -392,6 +392,19 @@ impl<R: Replies> Driver<R> {
         self.replica.on_fetch_progress(now, id);
     }
 
+    /// The epoch and the leader whose host this node should probe.
+    #[doc(hidden)]
+    pub fn leader_to_probe(&self, now: Instant) -> Option<(Epoch, NodeId)> {
+        if self.limits.host_probes { self.replica.leader_to_probe(now) } else { None }
+    }
+
+    /// Reports a result of those probes. See [`Command::LeaderHost`].
+    #[doc(hidden)]
+    pub fn on_leader_host(&mut self, now: Instant, epoch: Epoch, is_silent: bool) {
+        self.replica.handle(now, Command::LeaderHost { epoch, is_silent }, &mut self.output);
+        self.step(now, Input::Tick);
+    }
+
     /// Appends records in one batch, if the replica leads `epoch`.
     pub fn on_append(&mut self, now: Instant, epoch: Epoch, records: Vec<Bytes>, reply: R::Append) {
         if self.service.is_blocked {

@@ -56,6 +56,9 @@ pub struct Limits {
     pub apply_lag: Duration,
     /// Whether to pipeline replication with voters that support it.
     pub pipelining: bool,
+    /// Whether a voter probes its leader's host.
+    #[doc(hidden)]
+    pub host_probes: bool,
 }
 
 impl Default for Limits {
@@ -81,6 +84,7 @@ impl Default for Limits {
             read_timeout: Duration::from_secs(5),
             apply_lag: Duration::from_secs(3),
             pipelining: true,
+            host_probes: true,
         }
     }
 }

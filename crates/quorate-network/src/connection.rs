@@ -4,6 +4,7 @@
 
 use std::fmt;
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -169,6 +170,10 @@ impl Connection {
     /// Whether the next request needs a new SASL login.
     pub(crate) fn must_renew(&self) -> bool {
         self.renew_at.is_some_and(|at| at <= Instant::now())
+    }
+
+    pub(crate) fn local_address(&self) -> io::Result<SocketAddr> {
+        self.stream.tcp().local_addr()
     }
 
     /// A fresh correlation id.

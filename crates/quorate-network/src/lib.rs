@@ -17,6 +17,7 @@ mod connector;
 mod dial;
 mod extension;
 mod frame;
+mod host;
 mod limits;
 mod links;
 mod listener;
@@ -44,6 +45,8 @@ pub use caller::ListenerSecurity;
 pub use client::{Client, ClientError};
 pub use connector::{ConnectError, Connector};
 pub use extension::{ExtensionCalls, ExtensionResult};
+#[doc(hidden)]
+pub use host::HostReport;
 pub use limits::Limits;
 pub use listener::{Incoming, Listener, ListenerConfig, Reply, SnapshotWanted};
 pub use peers::{MAX_BATCH_BYTES, PeerEvent, Peers, PeersConfig, response_max_bytes};

@@ -18,6 +18,7 @@ use tracing::{debug, warn};
 use crate::SecurityProtocol;
 use crate::connection::{Connection, Failure};
 use crate::dial::{DialSettings, Dialer};
+use crate::host::Path;
 use crate::peers::{PeerEvent, Shared};
 use crate::rotation::{Recipient, Rotation};
 use crate::traffic::Open;
@@ -78,6 +79,8 @@ pub(crate) struct Peer {
     shared: Shared,
     newest: Newest,
     acknowledgements: Acknowledgements,
+    /// The latest connection, for the probes of this peer's host.
+    pub(crate) path: watch::Sender<Option<Path>>,
     rotation: Rotation,
     may_switch_at: Instant,
     transfer: Transfer,
@@ -146,6 +149,7 @@ impl Peer {
             shared,
             newest,
             acknowledgements,
+            path: watch::Sender::new(None),
             begun: 0,
             link: None,
             may_reconnect: false,
@@ -308,6 +312,7 @@ impl Peer {
     fn use_connection(&mut self, endpoint: &Endpoint, opened: (Connection, SocketAddr)) {
         let is_secure = self.settings.connector.protocol != SecurityProtocol::Plaintext;
         self.shared.traffic.logins.add(is_secure.into());
+        self.path.send_replace(Path::of(endpoint, &opened.0, opened.1));
         self.link = Some(Link {
             endpoint: endpoint.clone(),
             connection: opened.0,

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use quorate_core::ids::{Endpoint, NodeId};
+use quorate_core::ids::{Endpoint, Epoch, NodeId};
 use quorate_core::io::{CorrelationId, Destination};
 use quorate_core::message::{Received, Request, Response, Unreachable};
 use quorate_wire::message::DescribedLink;
@@ -17,6 +17,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use crate::connector::Connector;
 use crate::dial::DialSettings;
+use crate::host::{HostProbe, HostReport, Path};
 use crate::links::{self, Links};
 use crate::peer::{Outgoing, Peer};
 use crate::resolver::Resolver;
@@ -115,6 +116,7 @@ pub struct Peers {
     shared: Shared,
     slots: HashMap<NodeId, Slot>,
     sends: u64,
+    host_probe: Option<HostProbe>,
 }
 
 // The `security` feature must not take these traits away. Its shared state is behind locks.
@@ -137,6 +139,7 @@ struct Slot {
     newest: watch::Sender<Option<Outgoing>>,
     /// Only the latest matters, because each covers the earlier ones.
     acknowledgements: watch::Sender<Option<(CorrelationId, Request)>>,
+    path: watch::Receiver<Option<Path>>,
     last_used: u64,
     task: JoinHandle<()>,
 }
@@ -201,7 +204,7 @@ impl Peers {
             traffic: Arc::default(),
             progress: watch::Sender::new(None),
         };
-        (Peers { settings, shared, slots: HashMap::new(), sends: 0 }, receiver)
+        (Peers { settings, shared, slots: HashMap::new(), sends: 0, host_probe: None }, receiver)
     }
 
     /// Subscribes to the id of a Fetch whose response is arriving slowly. The id is sent again each
@@ -260,6 +263,30 @@ impl Peers {
         }
     }
 
+    /// Probes the host of this epoch's leader from now on, or no host. Must be called within a tokio
+    /// runtime, and again after each request: the probes need a connection to that leader.
+    #[doc(hidden)]
+    pub fn probe_host(&mut self, leader: Option<(Epoch, NodeId)>) {
+        if self.host_probe.as_ref().map(|probe| probe.leader) == leader {
+            return;
+        }
+        self.host_probe = leader.and_then(|(epoch, id)| {
+            let path = self.slots.get(&id)?.path.clone();
+            Some(HostProbe::start(epoch, id, self.settings.clone(), path))
+        });
+    }
+
+    /// Waits for a result of [`Peers::probe_host`]. May be cancelled.
+    #[doc(hidden)]
+    pub async fn host_report(&mut self) -> HostReport {
+        if let Some(probe) = &mut self.host_probe
+            && let Some(report) = probe.reports.recv().await
+        {
+            return report;
+        }
+        std::future::pending().await
+    }
+
     /// Sends a request, replacing any unfinished request to the same destination. Returns
     /// immediately. Must be called within a tokio runtime.
     pub fn send(&mut self, to: &Destination, id: CorrelationId, request: Request) {
@@ -293,7 +320,14 @@ impl Peers {
             let (acknowledgements, latest) = watch::channel(None);
             let peer =
                 Peer::new(to.id, self.settings.clone(), self.shared.clone(), receiver, latest);
-            Slot { newest: sender, acknowledgements, last_used: 0, task: tokio::spawn(peer.run()) }
+            let path = peer.path.subscribe();
+            Slot {
+                newest: sender,
+                acknowledgements,
+                path,
+                last_used: 0,
+                task: tokio::spawn(peer.run()),
+            }
         });
         slot.last_used = self.sends;
         slot.newest.send_replace(Some(outgoing));

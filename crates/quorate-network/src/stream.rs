@@ -27,6 +27,16 @@ pub(crate) enum Stream {
     ),
 }
 
+impl Stream {
+    pub(crate) fn tcp(&self) -> &TcpStream {
+        match self {
+            Stream::Plain(tcp) => tcp,
+            #[cfg(feature = "security")]
+            Stream::Tls(tls, _) => tls.get_ref().0.get_ref(),
+        }
+    }
+}
+
 /// Sets the socket options of an inbound or outbound connection.
 pub(crate) fn configure(tcp: &TcpStream) -> io::Result<()> {
     tcp.set_nodelay(true)?;

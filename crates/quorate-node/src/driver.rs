@@ -12,7 +12,7 @@ use quorate_driver::apply::alarms::ApplyState;
 use quorate_driver::driver::{ApplyActivity, Driver, NotTaken, Replies, StopReason};
 use quorate_driver::snapshot_worker::SnapshotEvent;
 use quorate_driver::{NotAppended, Outcome};
-use quorate_network::{Incoming, Listener, PeerEvent, Peers, Reply, SnapshotWanted};
+use quorate_network::{HostReport, Incoming, Listener, PeerEvent, Peers, Reply, SnapshotWanted};
 use quorate_rpc::create_snapshot::SnapshotAnswer;
 use quorate_rpc::extension::ExtensionRequest;
 use quorate_rpc::server::{ServerContext, describe_replica};
@@ -141,6 +141,7 @@ impl DriverThread {
             Some(incoming) = self.requests.recv() => self.refresh().on_request(incoming),
             Some(event) = self.peer_events.recv() => self.refresh().on_peer_event(event),
             Ok(()) = self.fetch_progress.changed() => self.on_fetch_progress(),
+            report = self.peers.host_report() => self.refresh().on_host_report(report),
             Some(command) = self.commands.recv() => self.refresh().on_command(command),
             Some(event) = self.disk.snapshot_events.recv() => self.refresh().on_snapshot_event(event),
             Some(message) = self.service.messages.recv() => self.refresh().on_service(message),
@@ -225,6 +226,10 @@ impl DriverThread {
                 tracing::debug!(peer = %to, "the peer closed its connection")
             }
         }
+    }
+
+    fn on_host_report(&mut self, report: HostReport) {
+        self.driver.on_leader_host(self.clock.now(), report.epoch, report.is_silent);
     }
 
     fn on_fetch_progress(&mut self) {
@@ -366,6 +371,7 @@ impl DriverThread {
         self.driver.flush(now);
         self.monitor.observe(self.driver.replica(), self.driver.is_stopping());
         self.dispatch();
+        self.peers.probe_host(self.driver.leader_to_probe(now));
         if self.driver.can_feed() {
             self.apply_thread.feed(self.clock.now(), |queue| self.driver.feed(queue));
         }

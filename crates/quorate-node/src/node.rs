@@ -194,6 +194,15 @@ impl<F: FileSystem> NodeBuilder<F> {
         self
     }
 
+    /// Sets whether this node, as a voter, probes the leader's host. The voters then replace a
+    /// leader whose host acknowledges no packet for 250 ms, instead of waiting for the fetch timeout.
+    /// A paused process does not cause that, but a frozen virtual machine does. It is on by default,
+    /// and works only on Linux.
+    pub fn host_probes(mut self, is_enabled: bool) -> Self {
+        self.limits.host_probes = is_enabled;
+        self
+    }
+
     /// Sets the pool from which the leader chooses the voters. It turns auto-join off.
     #[doc(hidden)]
     pub fn voter_policy(mut self, voter_policy: Option<VoterPolicy>) -> Self {

@@ -100,6 +100,7 @@ pub(crate) struct QuorumSettings {
     /// `quorate.hint.delay.ms`; 0 disables early elections after a failed leader connection.
     pub(crate) hint_delay: Duration,
     pub(crate) pipelining: bool,
+    pub(crate) host_probes: bool,
     pub(crate) linger: Duration,
     pub(crate) fetch_max_bytes: u32,
     pub(crate) fetch_snapshot_max_bytes: u32,
@@ -354,6 +355,7 @@ fn quorum_settings(properties: &Properties) -> Result<QuorumSettings, Error> {
         request_timeout: millis(properties, "controller.quorum.request.timeout.ms")?,
         retry_backoff: millis(properties, "controller.quorum.retry.backoff.ms")?,
         pipelining: properties.flag("quorate.replication.pipelining.enable")?,
+        host_probes: properties.flag("quorate.leader.host.probe.enable")?,
         hint_delay: millis(properties, "quorate.hint.delay.ms")?,
         // Differs from Kafka: its default is 25 ms. Here appends are batched during a sync anyway.
         linger: millis(properties, "controller.quorum.append.linger.ms")?,

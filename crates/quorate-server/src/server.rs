@@ -95,6 +95,7 @@ impl Server {
         let node = builder
             .scrub(config.storage.scrub_bytes_per_second.into(), config.storage.scrub_interval)
             .pipelining(config.quorum.pipelining)
+            .host_probes(config.quorum.host_probes)
             .start_service(controller);
         let node = node.map_err(start_error)?;
         drop(attach_monitor.send(node.handle().clone()));

@@ -10,6 +10,17 @@ use crate::io::SnapshotWrite;
 /// The number of consecutive connection resets that are retried without backoff.
 const MAX_RECONNECTS: u32 = 2;
 
+/// What the probes of the leader's host have shown since the leader last responded (ADR 24).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum HostHint {
+    /// Nothing, or a refused connection or the fetch timeout has made it irrelevant.
+    None,
+    Silent,
+    /// The host was silent, and acknowledges packets again. The leader then counts as alive without
+    /// a Fetch response, for which a new connection can take a second after packet loss.
+    Withdrawn,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Follower {
     pub(crate) leader: NodeId,
@@ -20,11 +31,12 @@ pub(crate) struct Follower {
     pub(crate) fetch_deadline: Instant,
     /// The leader has served a fetch and counts as alive, so pre-votes are rejected (KIP-996).
     has_fetched: bool,
+    pub(crate) host: HostHint,
     /// The leader has sent EndQuorumEpoch.
     handed_over: bool,
     /// The number of connection resets since the leader last responded.
     resets: u32,
-    /// When to begin an early round, after EndQuorumEpoch or a refused connection to the leader.
+    /// When to begin an early round, after EndQuorumEpoch or a hint.
     early_at: Option<Instant>,
     /// The number of early rounds lost since the leader last responded or resigned.
     early_rounds: u32,
@@ -62,6 +74,7 @@ impl Follower {
             fallback: None,
             fetch_deadline,
             has_fetched: false,
+            host: HostHint::None,
             handed_over: false,
             resets: 0,
             early_at: None,
@@ -107,6 +120,7 @@ impl Follower {
             self.turn_at = None;
             self.early_at = None;
             self.early_rounds = 0;
+            self.host = HostHint::None;
         }
     }
 
@@ -123,6 +137,7 @@ impl Follower {
             fetch_deadline: self.fetch_deadline,
             rounds: self.early_rounds.saturating_add(1),
             handed_over: self.handed_over,
+            host: self.host,
         })
     }
 
@@ -133,18 +148,35 @@ impl Follower {
         (self.has_fetched || self.is_resumed) && self.resets <= MAX_RECONNECTS
     }
 
-    /// The number of lost early rounds, if a refused connection is a hint: the leader has responded
+    /// The number of lost early rounds, if this follower takes a hint: the leader has responded
     /// before or comes from `quorum-state`, and no early round is scheduled yet.
-    pub(crate) fn refusal_hint(&self) -> Option<u32> {
+    pub(crate) fn rounds_for_hint(&self) -> Option<u32> {
         let is_first = self.is_resumed && self.early_at.is_none();
         let is_next = self.early_rounds > 0 && self.early_at.is_none();
-        (self.has_fetched || is_first || is_next).then_some(self.early_rounds)
+        (self.is_leader_alive() || is_first || is_next).then_some(self.early_rounds)
     }
 
-    /// Presumes the leader dead after a refused connection, and schedules an early round.
-    pub(crate) fn on_refused(&mut self, campaign_at: Instant) {
+    /// Presumes the leader dead after a hint, and schedules an early round.
+    pub(crate) fn on_hint(&mut self, campaign_at: Instant, host: HostHint) {
+        self.host = host;
         self.has_fetched = false;
         self.early_at = Some(self.early_at.map_or(campaign_at, |at| at.min(campaign_at)));
+    }
+
+    /// Cancels the early round that a silent host has caused, and rejects pre-votes again.
+    pub(crate) fn withdraw_hint(&mut self) {
+        debug_assert!(self.host == HostHint::Silent && !self.handed_over);
+        self.host = HostHint::Withdrawn;
+        self.early_at = None;
+    }
+
+    /// Whether the leader has neither resigned nor reached the fetch timeout.
+    pub(crate) fn expects_leader(&self, now: Instant) -> bool {
+        !self.handed_over && !self.has_timed_out && now < self.fetch_deadline
+    }
+
+    fn is_leader_alive(&self) -> bool {
+        self.has_fetched || self.host == HostHint::Withdrawn
     }
 
     /// Whether the leader may delay its Fetch response. The first Fetch must return at once,
@@ -156,11 +188,12 @@ impl Follower {
     }
 
     /// Restores the state from before a lost early round. The next round begins at `campaign_at`
-    /// or, if that is `None`, after another refused connection or the fetch timeout.
+    /// or, if that is `None`, after another hint or the fetch timeout.
     pub(crate) fn on_early_round_lost(&mut self, early: EarlyRound, campaign_at: Option<Instant>) {
         self.fetch_deadline = early.fetch_deadline;
         self.handed_over = early.handed_over;
         self.early_rounds = early.rounds;
+        self.host = early.host;
         self.early_at = campaign_at;
     }
 
@@ -170,12 +203,13 @@ impl Follower {
 
     /// When the leader will stop counting as alive, or `None` if it does not count as alive now.
     pub(crate) fn silent_at(&self) -> Option<Instant> {
-        self.has_fetched.then_some(self.fetch_deadline)
+        self.is_leader_alive().then_some(self.fetch_deadline)
     }
 
     /// Starts to grant pre-votes after the fetch timeout. Otherwise a follower that does not
     /// campaign would block every election that needs its vote.
     pub(crate) fn on_silent(&mut self) {
+        self.host = HostHint::None;
         self.has_fetched = false;
     }
 
@@ -196,6 +230,6 @@ impl Follower {
     /// Differs from Kafka, whose followers reject pre-votes even after EndQuorumEpoch, so that the
     /// successor loses its first round (KAFKA-20895).
     pub(crate) fn can_grant_pre_vote(&self) -> bool {
-        !self.has_fetched || self.handed_over
+        !self.is_leader_alive() || self.handed_over
     }
 }

@@ -2,6 +2,7 @@
 
 use alloc::collections::BTreeMap;
 
+use super::HostHint;
 use crate::ids::{Endpoints, Instant, NodeId};
 use crate::voters::VoterSet;
 
@@ -18,15 +19,16 @@ pub(crate) struct Prospective {
     pub(crate) restarts: u32,
 }
 
-/// A pre-vote round that EndQuorumEpoch or a refused connection started before the fetch timeout
+/// A pre-vote round that EndQuorumEpoch or a hint started before the fetch timeout
 /// (`hints.rs`). Holds the follower state to restore if the round is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct EarlyRound {
     pub(crate) fetch_deadline: Instant,
     /// The number of consecutive early rounds, including this one.
     pub(crate) rounds: u32,
-    /// The leader sent EndQuorumEpoch. If false, it only refused a connection, and may be alive.
+    /// The leader sent EndQuorumEpoch. If false, there was only a hint, and it may be alive.
     pub(crate) handed_over: bool,
+    pub(crate) host: HostHint,
 }
 
 impl Prospective {
@@ -34,10 +36,11 @@ impl Prospective {
     /// because the backoff from earlier refused connections is reset.
     pub(crate) fn on_handed_over(&mut self, fetch_deadline: Instant) {
         let rounds = self.early.filter(|early| early.handed_over).map_or(1, |early| early.rounds);
-        self.early = Some(EarlyRound { fetch_deadline, rounds, handed_over: true });
+        self.early =
+            Some(EarlyRound { fetch_deadline, rounds, handed_over: true, host: HostHint::None });
     }
 
-    /// Whether only a refused connection started this round, so that the leader may be alive.
+    /// Whether only a hint started this round, so that the leader may be alive.
     pub(crate) fn is_hinted(&self) -> bool {
         self.early.is_some_and(|early| !early.handed_over)
     }

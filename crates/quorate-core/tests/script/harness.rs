@@ -114,6 +114,18 @@ impl Harness {
                 }
                 self.settle()?;
             }
+            "host" => {
+                let epoch = words.value("epoch")?.map_or(self.epoch(), Epoch);
+                let is_silent = match words.next()?.as_str() {
+                    "silent" => true,
+                    "responds" => false,
+                    other => return Err(format!("unknown state of a host: {other}")),
+                };
+                let command = Command::LeaderHost { epoch, is_silent };
+                let replica = self.replica.as_mut().ok_or("there is no replica")?;
+                replica.handle(self.now, command, &mut Output::default());
+                self.step(Input::Tick)?;
+            }
             "shutdown" => self.step(Input::Shutdown)?,
             "tick" => self.step(Input::Tick)?,
             "advance" => {

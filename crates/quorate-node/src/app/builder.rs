@@ -45,6 +45,7 @@ pub struct Builder<A> {
     ignore_snapshot_digest: bool,
     serve_when_outvoted: bool,
     pipelining: bool,
+    host_probes: bool,
     digest_interval: Duration,
     connector: Connector,
     security: Option<ListenerSecurity>,
@@ -70,6 +71,7 @@ impl<A: App> Builder<A> {
             ignore_snapshot_digest: false,
             serve_when_outvoted: false,
             pipelining: true,
+            host_probes: true,
             digest_interval: Duration::from_secs(60),
             connector: Connector::default(),
             security: None,
@@ -211,6 +213,14 @@ impl<A: App> Builder<A> {
         Builder { pipelining: is_enabled, ..self }
     }
 
+    /// Sets whether this node, as a voter, probes the leader's host. The voters then replace a
+    /// leader whose host acknowledges no packet for 250 ms, instead of waiting for the fetch timeout.
+    /// A paused process does not cause that, but a frozen virtual machine does. It is on by default,
+    /// and works only on Linux.
+    pub fn host_probes(self, is_enabled: bool) -> Self {
+        Builder { host_probes: is_enabled, ..self }
+    }
+
     /// Sets how this node connects to the others. The default is plaintext.
     pub fn connector(self, connector: Connector) -> Self {
         Builder { connector, ..self }
@@ -297,6 +307,7 @@ impl<A: App> Builder<A> {
         let mut builder = Node::builder(directory, config).connector(self.connector.clone());
         builder.limits.scales_snapshot_interval = is_scaled;
         builder.limits.pipelining = self.pipelining;
+        builder.limits.host_probes = self.host_probes;
         builder = builder.voter_policy(policy);
         if let Some(security) = self.security {
             builder = builder.listener_security(ListenerName::new(LISTENER), security);

@@ -87,6 +87,7 @@ const REASONS = new Map([
   ["started", "this node started"],
   ["fetch timeout", "the leader stopped responding"],
   ["the leader refuses connections", "the leader refused connections"],
+  ["the leader's host is silent", "the leader's host stopped responding"],
   ["the leader has handed over", "the leader handed over"],
   ["a Vote request has a higher epoch", "another voter started an election"],
   ["shutting down", "this leader shut down"],
