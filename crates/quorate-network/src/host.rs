@@ -39,7 +39,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// The number of further probes that confirm a silence, and the time between them. With 5 % loss in
 /// each direction, each fails once in ten times.
 const CONFIRMATIONS: u32 = 6;
-const CONFIRMATION_GAP: Duration = Duration::from_millis(25);
+const CONFIRMATION_GAP: Duration = Duration::from_millis(20);
 /// The time between the reports of a silent host. Each lets the replica begin another round.
 const REPORT_GAP: Duration = Duration::from_millis(50);
 /// The connection is replaced after this many probes without a response. They fit into any socket

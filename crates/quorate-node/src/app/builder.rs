@@ -214,7 +214,7 @@ impl<A: App> Builder<A> {
     }
 
     /// Sets whether this node, as a voter, probes the leader's host. The voters then replace a
-    /// leader whose host acknowledges no packet for 250 ms, instead of waiting for the fetch timeout.
+    /// leader whose host acknowledges no packet for 0.2 s, instead of waiting for the fetch timeout.
     /// A paused process does not cause that, but a frozen virtual machine does. It is on by default,
     /// and works only on Linux.
     pub fn host_probes(self, is_enabled: bool) -> Self {
