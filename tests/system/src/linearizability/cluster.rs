@@ -135,6 +135,11 @@ impl Cluster {
         self.app_dir(node).join("hit").exists()
     }
 
+    pub(super) fn has_logged(&self, node: u8, text: &str) -> Result<bool> {
+        let log = self.dir.join(format!("node{node}.log"));
+        Ok(!matching_lines(&log, |line| line.contains(text))?.is_empty())
+    }
+
     fn app_dir(&self, node: u8) -> PathBuf {
         self.dir.join(format!("app{node}"))
     }

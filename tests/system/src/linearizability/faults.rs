@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
+use quorate_core::reasons::LEADER_HOST_SILENT;
 use quorate_testkit::wait_for;
 
 use super::cluster::{self, Cluster};
@@ -21,6 +22,8 @@ use crate::network::{self, Cut, NODES};
 pub(super) enum Kind {
     /// The leader exchanges no packets with the other nodes.
     Isolation,
+    /// The same, and the leader's process dies unnoticed.
+    LostHost,
     /// The leader and the others refuse each other's connections. They replace it within
     /// milliseconds, long before it resigns.
     Refusal,
@@ -53,6 +56,8 @@ const STALL: Duration = Duration::from_secs(8);
 pub(super) const DEPOSED: &str = "deposed leader";
 /// Counts the shutdowns that left a blocked call behind.
 const ABANDONED: &str = "shutdown without a blocked thread";
+/// Counts the nodes that have campaigned because the leader's host was silent.
+const HINTED: &str = "node with a hint of a lost host";
 const UPGRADED: &str = "upgrade of the last node";
 /// The longest times during a stall.
 pub(super) const WRITE_PAUSE_MS: &str = "longest write pause in ms";
@@ -95,6 +100,9 @@ impl Plan {
             (!self.quick && kinds.iter().any(|kind| kind.blocks())).then_some(ABANDONED);
         let upgraded = self.upgrade_from.as_ref().map(|_| UPGRADED);
         let events = deposed.into_iter().chain(abandoned).chain(upgraded).map(str::to_owned);
+        // Earlier releases do not probe, and on a busy machine the fetch timeout can come first.
+        let must_hint = kinds.contains(&LostHost) && !self.quick && self.upgrade_from.is_none();
+        let events = events.chain(must_hint.then(|| HINTED.to_owned()));
         kinds.iter().map(name_of).chain(events).collect()
     }
 }
@@ -132,7 +140,7 @@ impl<'a> Injector<'a> {
                 for _attempt in 0..3 {
                     let is_over = self.may_overlap && self.faults.elapsed() >= duration;
                     if is_over || stop.load(Ordering::Relaxed) {
-                        return Ok(());
+                        return self.count_hinted();
                     }
                     let took_effect = self.inject(kind, &view).with_context(|| name_of(&kind))?;
                     self.faults.cluster.wait_until_healthy().with_context(|| name_of(&kind))?;
@@ -145,6 +153,15 @@ impl<'a> Injector<'a> {
             }
             self.may_overlap = true;
         }
+    }
+
+    fn count_hinted(&mut self) -> Result<()> {
+        for node in NODES {
+            if self.faults.cluster.has_logged(node, LEADER_HOST_SILENT)? {
+                self.counts.add(HINTED);
+            }
+        }
+        Ok(())
     }
 
     /// Restarts a node with the new binary. Returns false if all have it.
@@ -170,6 +187,15 @@ impl<'a> Injector<'a> {
                 let how = if kind == Refusal { Cut::Refused } else { Cut::Packets };
                 let cut = self.faults.begin(Fault::Partition(how), &[leader])?;
                 self.watch_partition(kind, cut, view)?
+            }
+            LostHost => {
+                let cut = self.faults.begin(Fault::Partition(Cut::Packets), &[leader])?;
+                self.say(kind, &format!("node {leader}"));
+                let kill = self.faults.begin(Fault::Kill, &[leader])?;
+                self.faults.sleep(500..1500)?;
+                let has_dropped = self.faults.end(cut)?;
+                self.faults.end(kill)?;
+                has_dropped
             }
             Split => {
                 let nodes = self.faults.random.shuffled(NODES);
