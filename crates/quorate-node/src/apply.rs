@@ -21,8 +21,9 @@ use crate::statistics::Meters;
 use crate::stopping::Progress;
 
 /// The service handles queued requests for this long before their actions are sent. Their appends
-/// then share one wake-up of the driver and one sync.
-const ROUND: Duration = Duration::from_millis(1);
+/// then share one wake-up of the driver and one sync. A longer round takes the requests of all clients,
+/// so that this thread, the disk and the sockets wait for each other instead of working at once.
+const ROUND: Duration = Duration::from_micros(250);
 
 /// The driver's handle to the thread.
 pub(crate) struct ApplyThread {

@@ -1,5 +1,6 @@
 //! The state that callers, the apply thread and the sender share.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -25,6 +26,8 @@ pub(super) struct Waiter<R>(oneshot::Sender<Outcome<R>>, u32);
 
 pub(super) struct Link<R> {
     writer: Mutex<Writer<Waiter<R>, R>>,
+    /// Outcomes that are being [delivered](Link::deliver).
+    undelivered: Mutex<VecDeque<(Waiter<R>, Outcome<R>)>>,
     capacity: Semaphore,
     failure: OnceLock<String>,
     /// Whether a majority of the voters has another digest.
@@ -47,6 +50,7 @@ impl<R> Link<R> {
     pub(super) fn new(id: NodeId, writer: Writer<Waiter<R>, R>, timeout: Duration) -> Link<R> {
         Link {
             writer: Mutex::new(writer),
+            undelivered: Mutex::default(),
             capacity: Semaphore::new(MAX_PENDING_BYTES as usize),
             failure: OnceLock::new(),
             is_outvoted: AtomicBool::new(false),
@@ -74,7 +78,9 @@ impl<R> Link<R> {
         self.update(|writer| {
             writer.submit(proposal, self.clock.now() + self.timeout, Waiter(reply, bytes));
         });
-        outcome.await.ok().filter(|_| !self.refuses_clients()).unwrap_or(Err(WriteError::Unknown))
+        let outcome = outcome.await;
+        self.deliver();
+        outcome.ok().filter(|_| !self.refuses_clients()).unwrap_or(Err(WriteError::Unknown))
     }
 
     /// Records the nodes that outnumber this one with another digest.
@@ -107,13 +113,25 @@ impl<R> Link<R> {
         if has_unsent {
             self.unsent.notify_one();
         }
-        let mut freed = 0;
-        for (Waiter(reply, bytes), outcome) in finished {
-            freed += bytes as usize;
+        if !finished.is_empty() {
+            let freed = finished.iter().map(|(Waiter(_, bytes), _)| *bytes as usize).sum();
+            self.undelivered.lock().unwrap_or_else(PoisonError::into_inner).extend(finished);
+            self.deliver();
+            self.capacity.add_permits(freed);
+        }
+        result
+    }
+
+    /// Wakes the callers of finished writes, until none is left.
+    ///
+    /// Waking a task costs a system call from another thread, but nothing from the task's runtime.
+    /// A caller that has been woken therefore helps. Nothing depends on that help, because a
+    /// caller's runtime can be blocked.
+    fn deliver(&self) {
+        let next = || self.undelivered.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
+        while let Some((Waiter(reply, _), outcome)) = next() {
             drop(reply.send(outcome));
         }
-        self.capacity.add_permits(freed);
-        result
     }
 
     /// Runs on the apply thread.
