@@ -10,7 +10,7 @@ use quorate_testkit::{Process, stdout_of};
 
 use crate::case::Stage;
 use crate::step::root;
-use crate::{chaos, doctor, drills, fencing, half_dead, images, kubernetes, network};
+use crate::{chaos, doctor, drills, fencing, half_dead, images, kubernetes, lost_host, network};
 
 /// The environment variables that give a confined copy of this process its case and directory.
 const CASE: &str = "QUORATE_CONFINED_CASE";
@@ -118,6 +118,7 @@ pub fn run_if_confined() {
             half_dead::CASES,
             images::CASES,
             kubernetes::CASES,
+            lost_host::CASES,
         ];
         let mut cases = groups.into_iter().flatten();
         let (_, case) = cases.find(|(name, _)| *name == stage.name).context("no such case")?;

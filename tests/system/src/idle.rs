@@ -26,19 +26,23 @@ const MAX_CPU_PERCENT: f64 = 1.0;
 const MAX_WAKE_UPS_PER_SECOND: f64 = 20.0;
 /// By default the active controller commits two NoOpRecords a second (KIP-835). Each may add ten.
 const MAX_WAKE_UPS_WITH_NO_OPS: f64 = MAX_WAKE_UPS_PER_SECOND + 2.0 * 10.0;
+/// Each follower probes the leader's host ten times a second. It wakes up for the response, and up to
+/// twice for its timer. The leader wakes up once for each probe.
+const PROBE_WAKE_UPS: f64 = 3.0 * 10.0;
 
 /// The first election and what follows it.
 const SETTLING: Duration = Duration::from_secs(3);
 
-/// Runs three voters without a workload and watches them, with and without idle writes.
+/// Runs three voters without a workload and watches them, with and without idle writes and probes.
 pub(crate) fn cases(options: &Options) -> Vec<Case> {
     let seconds = options.seconds;
-    let case = |name, properties, max_wake_ups| {
-        Case::new(name, move |stage| measure(stage, seconds, properties, max_wake_ups))
+    let case = |name, properties: String, max_wake_ups| {
+        Case::new(name, move |stage| measure(stage, seconds, &properties, max_wake_ups))
     };
+    let quiet = format!("{NO_IDLE_WRITES}quorate.leader.host.probe.enable=false");
     vec![
-        case("idle::default", "", MAX_WAKE_UPS_WITH_NO_OPS),
-        case("idle::no-idle-writes", NO_IDLE_WRITES, MAX_WAKE_UPS_PER_SECOND),
+        case("idle::default", String::new(), MAX_WAKE_UPS_WITH_NO_OPS + PROBE_WAKE_UPS),
+        case("idle::no-idle-writes", quiet, MAX_WAKE_UPS_PER_SECOND),
     ]
 }
 

@@ -32,6 +32,7 @@ mod large_join;
 pub mod licenses;
 pub mod linearizability;
 pub mod load;
+mod lost_host;
 pub mod markdown;
 mod monitoring;
 mod mortal_broker;
@@ -84,6 +85,8 @@ pub enum Group {
     Kubernetes(kubernetes::Options),
     /// Joins a node to a library cluster with a large state on disk, over a slow link.
     LargeJoin(large_join::Options),
+    /// Checks that a lost leader host is replaced early, and that pauses and bad links elect nobody.
+    LostHost(lost_host::Options),
     /// Checks that log directories stay within their limits under writes at full speed.
     Retention,
     /// Runs `quorate dev --brokers 3` in a terminal, and as a test cluster.
@@ -123,6 +126,7 @@ impl Group {
             Group::Interop(options) => interop::cases(options),
             Group::Kubernetes(options) => kubernetes::cases(options),
             Group::LargeJoin(options) => vec![large_join::case(options)],
+            Group::LostHost(options) => vec![lost_host::case(options)],
             Group::Retention => vec![retention::case()],
             Group::Dev(options) => vec![dev::case(&options)],
             Group::Partitions(options) => vec![partitions::case(options)],

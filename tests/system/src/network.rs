@@ -23,7 +23,7 @@ pub(crate) const HUB: u8 = 254;
 pub(crate) const RAFT_PORT: u16 = 9093;
 
 /// Creates the chain for a namespace's rules.
-const FAULTS: &str =
+pub(crate) const FAULTS: &str =
     "add table faults; add chain faults input { type filter hook input priority 0; };";
 
 /// The way in which a link fails, as seen by the receiver.
@@ -198,6 +198,6 @@ fn remove_faults(enter: impl Fn() -> Command) -> Result<u64> {
     Ok(terms.filter_map(|term| term["counter"]["packets"].as_u64()).sum())
 }
 
-fn shell(script: &str) -> Result<String> {
+pub(crate) fn shell(script: &str) -> Result<String> {
     stdout_of(Command::new("sh").args(["-euc", script]))
 }
