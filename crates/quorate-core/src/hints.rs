@@ -163,6 +163,12 @@ impl Replica {
         Reply::Done
     }
 
+    /// The leader whose silent host has started the current pre-vote round.
+    pub(crate) fn silent_leader(&self) -> Option<NodeId> {
+        let Role::Prospective(role) = &self.role else { return None };
+        if role.early?.host == HostHint::Silent { role.leader } else { None }
+    }
+
     pub(crate) fn early(&self, now: Instant) -> Option<EarlyRound> {
         match &self.role {
             Role::Follower(role) => role.early(now),

@@ -39,6 +39,7 @@ use core::mem;
 
 use crate::ids::{Endpoints, Epoch, Instant, NodeId, ReplicaKey};
 use crate::io::{Event, NotAppended};
+use crate::message::{Unreachable, VoterAnswer};
 use crate::outbox::Context;
 use crate::replica::Replica;
 
@@ -186,8 +187,14 @@ impl Replica {
         let election_deadline = self.fresh_election_deadline(cx.now);
         let tally = Tally::new(self.config.node, self.voters.voters());
         let candidate = Candidate { tally, election_deadline, has_worse_rival: false };
+        let silent_leader = self.silent_leader();
         self.enter(cx, Role::Candidate(candidate), reason);
         self.begin_round(false);
+        // Voters notice a lost host at different times, so their turns can collide. A split vote
+        // must not wait for that host's vote (`turns.rs`).
+        if let Some(leader) = silent_leader {
+            self.note_response(leader, VoterAnswer::Unreachable(Unreachable::TimedOut));
+        }
         self.try_leadership(cx);
     }
 

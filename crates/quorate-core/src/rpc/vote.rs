@@ -268,7 +268,7 @@ impl Replica {
         });
     }
 
-    fn note_response(&mut self, from: NodeId, outcome: VoterAnswer) {
+    pub(crate) fn note_response(&mut self, from: NodeId, outcome: VoterAnswer) {
         if let Some(round) = &mut self.last_round
             && round.won.is_none()
             && let Some(entry) = round.answers.get_mut(&from)
