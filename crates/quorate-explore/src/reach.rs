@@ -7,7 +7,7 @@ use quorate_core::guard::Guard;
 
 type Matcher = fn(&Command) -> bool;
 
-const COMMANDS: [(&str, Matcher); 11] = [
+const COMMANDS: [(&str, Matcher); 12] = [
     ("Step", |it| matches!(it, Command::Step(_))),
     ("BeginRead", |it| matches!(it, Command::BeginRead)),
     ("BeginOverlappingRead", |it| matches!(it, Command::BeginOverlappingRead)),
@@ -18,6 +18,7 @@ const COMMANDS: [(&str, Matcher); 11] = [
     ("LastBatch", |it| matches!(it, Command::LastBatch(Some(_)))),
     ("Restart", |it| matches!(it, Command::Restart(..))),
     ("OfferStream", |it| matches!(it, Command::OfferStream { .. })),
+    ("LeaderHost", |command| matches!(command, Command::LeaderHost { .. })),
     ("Acknowledge", |it| matches!(it, Command::Acknowledge(_))),
 ];
 

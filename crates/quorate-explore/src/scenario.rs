@@ -64,6 +64,9 @@ pub(crate) enum Injection {
     TransferTo(u8),
     TransferTimeout,
     FetchProgress,
+    /// A true or false hint about the leader's host, and its withdrawal.
+    HostSilent,
+    HostResponds,
     /// The node creates a snapshot after each committed batch, and tries to forget all of them.
     ForgetSnapshots,
 }
@@ -193,6 +196,10 @@ pub(crate) const GUARDS: &[Scenario] = &[
     .with_streams(),
     Scenario::new(Bound { name: "failed-storage", ..SMALL }, &[(ANY, FailStorage), (ANY, Restart)]),
     Scenario::new(Bound { name: "retired", ..DELAYED }, &[(ANY, FetchProgress), (ANY, Reject)]),
+    Scenario::new(
+        Bound { name: "silent-host", ..DELAYED },
+        &[(ANY, HostSilent), (ANY, HostResponds)],
+    ),
     // A voter halts, or goes on without its own leader. Both must keep Raft's invariants.
     Scenario::new(
         Bound { name: "contradicted", ..DELAYED },

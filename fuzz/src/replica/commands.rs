@@ -13,7 +13,7 @@ use super::{Driver, making};
 use crate::source::Source;
 
 /// The names under which accepted commands are counted. A read counts once it is confirmed.
-pub(super) const NAMES: [&str; 10] = [
+pub(super) const NAMES: [&str; 11] = [
     "Step",
     "BeginRead",
     "ReadIndex",
@@ -24,6 +24,7 @@ pub(super) const NAMES: [&str; 10] = [
     "Restart",
     "OfferStream",
     "Acknowledge",
+    "LeaderHost",
 ];
 
 /// A read that is not confirmed yet.
@@ -39,7 +40,7 @@ pub(super) struct Read {
 impl Driver<'_> {
     pub(super) fn command(&mut self, source: &mut Source<'_>) {
         let facts = &self.life.facts;
-        match source.below(6) {
+        match source.below(7) {
             0 => self.begin_read(),
             1 => {
                 let (epoch, index) = (making::epoch(source, facts), making::offset(source, facts));
@@ -66,6 +67,13 @@ impl Driver<'_> {
                 let is_forgotten = self.accepts("ForgetSnapshot", Command::ForgetSnapshot(id));
                 assert_eq!(is_forgotten, is_inner, "only the earliest and latest snapshot stay");
                 self.life.facts.snapshots.retain(|it| !is_forgotten || it.id != id);
+            }
+            6 => {
+                let epoch = making::epoch(source, facts);
+                let is_current = epoch == facts.epoch;
+                let command = Command::LeaderHost { epoch, is_silent: source.below(3) > 0 };
+                let is_accepted = self.accepts("LeaderHost", command);
+                assert!(is_current || !is_accepted, "takes a hint about epoch {epoch}");
             }
             _ => self.restart(source),
         }

@@ -42,6 +42,9 @@ impl Node {
             Injection::BeginRead | Injection::BeginOverlappingRead | Injection::TransferTo(_) => {
                 self.role == "leader"
             }
+            Injection::HostSilent | Injection::HostResponds => {
+                self.replica.leader_to_probe(self.now).is_some()
+            }
             Injection::ReadIndex => self.role == "follower",
             Injection::TransferTimeout => matches!(self.deadline, Some((_, Timeout::VoterChange))),
             Injection::FetchProgress => self.fetch_in_flight().is_some(),
@@ -108,6 +111,10 @@ impl Node {
             Injection::ReadIndex => {
                 vec![Command::ReadIndex { epoch: read.epoch, index: read.offset }, tick]
             }
+            Injection::HostSilent | Injection::HostResponds => {
+                let is_silent = injection == Injection::HostSilent;
+                vec![Command::LeaderHost { epoch: self.epoch, is_silent }, tick]
+            }
             Injection::TransferTo(to) => {
                 vec![Command::BeginTransfer { to: id(to.into()), timeout: TRANSFER_TIMEOUT }, tick]
             }
@@ -130,7 +137,11 @@ impl Node {
             match node.handle(command, cluster, batches, deeds)? {
                 Reply::Read(ticket) => node.read = Some(Read::Pending(ticket, read.offset)),
                 Reply::Done => {}
-                Reply::Declined if injection == Injection::ReadIndex => {}
+                Reply::Declined
+                    if matches!(
+                        injection,
+                        Injection::ReadIndex | Injection::HostSilent | Injection::HostResponds
+                    ) => {}
                 reply => return Err(format!("responds to {injection:?} with {reply:?}")),
             }
         }
