@@ -153,6 +153,9 @@ counters! {
     Incomparable "founder: no batch to compare";
     TwoHistories "founder: two histories reported";
     InstallationMissed "retired: at a new voter's address";
+    TrueHostHint "host: true hint";
+    FalseHostHint "host: false hint";
+    HostHintWithdrawn "host: hint withdrawn";
     ReadOnLeader "reads: on the leader";
     ReadOnFollower "reads: on a follower";
     ReadOnObserver "reads: on an observer";

@@ -359,6 +359,7 @@ pub enum Action {
 /// [`Action`] is exhaustive, so newer actions are proposals of no records with these sizes.
 /// The sizes from `TRANSFER` up to `READ` also carry the target.
 const POOL: u64 = TRANSFER - 3;
+const HOST_PROBES: u64 = TRANSFER - 4;
 const PROCEDURE: u64 = TRANSFER - 2;
 const START_SCRIPT: u64 = TRANSFER - 1;
 const TRANSFER: u64 = u64::MAX - 256;
@@ -428,6 +429,16 @@ impl Action {
     pub(crate) fn as_pool(self) -> Option<Pool> {
         let Action::Propose { pick, records: 0, size: POOL } = self else { return None };
         Some(Pool::decode(pick))
+    }
+
+    /// Starts the probes of the leader's host. Of a thousand, this many begin a false hint.
+    pub(crate) fn host_probes(false_per_mille: u64) -> Action {
+        Action::Propose { pick: false_per_mille, records: 0, size: HOST_PROBES }
+    }
+
+    pub(crate) fn as_host_probes(self) -> Option<u64> {
+        let Action::Propose { pick, records: 0, size: HOST_PROBES } = self else { return None };
+        Some(pick)
     }
 
     pub(crate) fn as_call(self) -> Option<Call> {

@@ -190,6 +190,10 @@ pub(crate) enum Inbound {
         values: Vec<Bytes>,
     },
     Resign(Epoch),
+    LeaderHost {
+        epoch: Epoch,
+        is_silent: bool,
+    },
     Shutdown,
     Read(Box<ColdRead<Reply>>, Duration),
     Taken(Taken),

@@ -15,6 +15,7 @@ mod former_leader;
 mod hand_over;
 mod held_by_both;
 mod hints;
+mod hosts;
 mod idle;
 mod inbound_only;
 mod isolated_follower;
@@ -166,6 +167,8 @@ pub const ALL: &[Scenario] = &[
     resize::SCENARIO,
     wiped_founder::SCENARIO,
     failing_voter::SCENARIO,
+    hosts::UNDER_FAULTS,
+    hosts::LOST,
 ];
 
 /// Finds a scenario by name.

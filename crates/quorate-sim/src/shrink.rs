@@ -145,6 +145,7 @@ impl<W: Workload> Shrinker<'_, W> {
                     if action.as_call().is_none()
                         && action.as_procedure().is_none()
                         && action.as_pool().is_none()
+                        && action.as_host_probes().is_none()
                         && let Action::Propose { records, size, .. } = action
                     {
                         (*records, *size) = (1.min(*records), 0);

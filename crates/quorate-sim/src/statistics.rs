@@ -96,6 +96,7 @@ impl Statistics {
             _ if name.starts_with("moves:") => scenario == "moves",
             _ if name.starts_with(APP) => scenario == "app",
             _ if name.starts_with("script:") => scenario == "start-scripts",
+            _ if name.starts_with("host:") => scenario == "host-hints",
             _ if name.starts_with("reads:") => scenario == "reads",
             _ if name.starts_with("voter-list:") => scenario == "voter-list",
             _ if name.starts_with("resize:") => scenario == "resize",

@@ -6,6 +6,7 @@ mod damage;
 mod drive;
 mod faults;
 mod histories;
+mod hosts;
 mod members;
 mod network;
 mod offsets;
@@ -163,6 +164,8 @@ enum Happening {
     Operate,
     /// A node dies in the middle of an automatic voter change.
     Interrupt { node: usize },
+    /// A node probes its leader's host.
+    ProbeHost(hosts::HostProbe),
     /// Faults end.
     Quiet,
     /// Is the cluster well again?
@@ -219,6 +222,7 @@ pub(crate) enum Draw {
     Apply,
     Operator,
     Offset,
+    Host,
 }
 
 impl<'a, W: Workload> World<'a, W> {
@@ -352,6 +356,7 @@ impl<'a, W: Workload> World<'a, W> {
             Happening::Clients => self.notify_clients(ClientEvent::Timer),
             Happening::Operate => self.operate(),
             Happening::Interrupt { node } => self.interrupt_change(node),
+            Happening::ProbeHost(probe) => self.probe_host(probe),
             Happening::Quiet => self.begin_quiet(),
             Happening::Probe => self.probe(),
         }

@@ -159,6 +159,9 @@ impl<W: Workload> World<'_, W> {
                 driver.on_append(now, token.epoch(), values, proposal)
             }
             Inbound::Resign(epoch) => driver.on_resign(now, epoch),
+            Inbound::LeaderHost { epoch, is_silent } => {
+                driver.on_leader_host(now, epoch, is_silent)
+            }
             Inbound::Shutdown => driver.on_shutdown(now),
             Inbound::Read(read, took) => {
                 process.watch.observer_reads -= usize::from(read.reply().is_observer);

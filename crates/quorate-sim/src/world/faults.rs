@@ -37,6 +37,9 @@ impl<W: Workload> World<'_, W> {
         if action.as_start_script().is_some() || action.as_pool().is_some() {
             return;
         }
+        if let Some(false_per_mille) = action.as_host_probes() {
+            return self.start_host_probes(false_per_mille);
+        }
         if action.as_procedure().is_some() {
             return self.operate();
         }
