@@ -9,7 +9,7 @@ use std::time::Duration;
 pub struct Limits {
     /// The memory for durable batches, including about 200 bytes for each.
     pub tail_bytes: usize,
-    /// Bytes of batches queued for the state machine. It reads the rest from disk.
+    /// The memory for batches queued for the state machine. It reads the rest from disk.
     pub apply_queue_bytes: usize,
     /// Bytes read from disk at once for the state machine.
     pub apply_read_bytes: usize,

@@ -12,6 +12,8 @@ use quorate_storage::{LogBatch, LogReader, SnapshotFile, Snapshots, StorageError
 use crate::state_machine::StateMachine;
 
 /// An iterator over a snapshot's data records. It holds only a few batches in memory.
+///
+/// A record keeps the buffer of its whole batch alive, so copy the bytes that the state keeps.
 pub struct SnapshotReader<'a> {
     id: OffsetAndEpoch,
     last_contained_log_timestamp: i64,

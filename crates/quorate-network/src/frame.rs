@@ -211,7 +211,15 @@ impl FrameReader {
         stream: &mut S,
         announced: usize,
     ) -> Result<(), FrameError> {
-        if self.fill(stream).await.map_err(FrameError::Io)? > 0 {
+        let received = if announced > OWN_BUFFER {
+            // The start of the next frame would keep this one's large buffer alive, after its share
+            // of the budget has been returned.
+            let missing = SIZE_LEN + announced - self.buffer.len();
+            self.fill(&mut stream.take(missing as u64)).await
+        } else {
+            self.fill(stream).await
+        };
+        if received.map_err(FrameError::Io)? > 0 {
             return Ok(());
         }
         Err(match self.buffer.len() {
@@ -288,10 +296,13 @@ pub(crate) async fn write_all<S: AsyncWrite + Unpin>(
 }
 
 #[cfg(test)]
+mod memory_tests;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 
-    fn frame(body: &[u8]) -> Vec<u8> {
+    pub(super) fn frame(body: &[u8]) -> Vec<u8> {
         let mut bytes = i32::try_from(body.len()).unwrap().to_be_bytes().to_vec();
         bytes.extend_from_slice(body);
         bytes

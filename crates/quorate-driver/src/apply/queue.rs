@@ -10,6 +10,10 @@ use quorate_wire::batch::BatchHeader;
 use crate::service::{Service, ServiceHost, ServiceInput};
 use crate::{Leadership, Limits};
 
+/// The memory that a queued batch needs besides its bytes: its entry in a queue that can be half
+/// empty, and its allocation's header and padding.
+pub(super) const BATCH_OVERHEAD: usize = 2 * size_of::<QueuedBatch>() + 48;
+
 /// A message from the driver to the applier.
 pub(crate) enum Notice {
     /// The leader changed when the high watermark was `at`.
@@ -144,7 +148,7 @@ impl ApplyQueue {
     /// Queues newly committed batches from the tail, as far as they fit.
     pub(crate) fn advance(&mut self, tail: &Tail, committed: Offset, durable_end: Offset) {
         self.readable = committed.min(durable_end);
-        let capacity = self.limits.apply_queue_bytes.saturating_sub(self.bytes);
+        let capacity = self.free_bytes();
         if self.queued_end >= committed || capacity == 0 {
             return;
         }
@@ -154,6 +158,9 @@ impl ApplyQueue {
                     self.queued_end = batch.end;
                     self.bytes += batch.bytes.len();
                     self.batches.push_back(batch);
+                    if self.free_bytes() == 0 {
+                        break;
+                    }
                 }
             }
             TailRead::Cold if self.batches.is_empty() => {
@@ -161,6 +168,11 @@ impl ApplyQueue {
             }
             TailRead::Cold | TailRead::Nothing => {}
         }
+    }
+
+    fn free_bytes(&self) -> usize {
+        let used = self.bytes + self.batches.len() * BATCH_OVERHEAD;
+        self.limits.apply_queue_bytes.saturating_sub(used)
     }
 
     /// Drops the batches before `position`, and returns whether the next one is durable locally.

@@ -76,7 +76,8 @@ impl Fixture {
         let (store, len) = (store(), batch(0).bytes.len());
         let bytes_between = (between_snapshots * len) as u64;
         let triggers = SnapshotTriggers { bytes_between, interval: None };
-        let limits = Limits { apply_queue_bytes: queued * len, ..Limits::default() };
+        let apply_queue_bytes = queued * (len + queue::BATCH_OVERHEAD);
+        let limits = Limits { apply_queue_bytes, ..Limits::default() };
         let recorder = Recorder(Vec::new());
         Fixture {
             applier: Applier::new(recorder, store.reader(), store.snapshots(), vec![], triggers),
@@ -152,6 +153,14 @@ fn the_queue_is_bounded_and_each_batch_is_applied_once() {
         }
         assert_eq!(node.run(99), (start..start + 20).map(Applied).collect::<Vec<_>>());
     }
+}
+
+#[test]
+fn the_limit_covers_the_entries_of_small_batches_that_commit_together() {
+    let mut node = Fixture::new(4, 99);
+    node.commit(20);
+    assert_eq!(node.queue.batches.len(), 4);
+    assert_eq!(node.run(99), (0..20).map(Applied).collect::<Vec<_>>());
 }
 
 #[test]
