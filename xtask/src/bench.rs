@@ -9,10 +9,10 @@ mod core;
 mod failover;
 mod harness;
 mod kv;
+mod lost_host;
 mod outage;
 mod results;
 mod sizing;
-mod soak;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -40,12 +40,12 @@ enum What {
     Failover(failover::Options),
     /// Measures writes and linearizable reads of examples/kv, against openraft and etcd.
     Kv(kv::Options),
+    /// Measures the wait after the loss of the leader's host, against Apache Kafka, openraft and etcd.
+    LostHost(lost_host::Options),
     /// Measures how long producers wait after the loss of a broker, against Apache Kafka.
     Outage(outage::Options),
     /// Measures how the controller scales with partitions, topics, brokers, ACLs and clients.
     Sizing(sizing::Options),
-    /// Checks that the controller's memory, file descriptors and disk use level off under churn.
-    Soak(soak::Options),
 }
 
 /// Runs the one that was asked for.
@@ -58,8 +58,8 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         What::Core(options) => core::run(options),
         What::Failover(options) => failover::run(options),
         What::Kv(options) => kv::run(options),
+        What::LostHost(options) => lost_host::run(options),
         What::Outage(options) => outage::run(options),
         What::Sizing(options) => sizing::run(options),
-        What::Soak(options) => soak::run(options),
     }
 }

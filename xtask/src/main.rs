@@ -9,7 +9,6 @@ mod ci;
 mod compat;
 mod demo;
 mod dist;
-mod duration;
 mod fix;
 mod fuzz;
 mod histories;

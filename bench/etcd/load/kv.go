@@ -35,6 +35,11 @@ func (s *kvStore) get(key []byte) ([]byte, error) {
 	return s.call([]byte("GET"), key)
 }
 
+func (s *kvStore) ping() error {
+	_, err := s.call([]byte("PING"))
+	return err
+}
+
 func (s *kvStore) isLeader() (bool, error) {
 	fields, err := s.info()
 	return err == nil && fields["leader"] == fields["id"], err
@@ -71,7 +76,7 @@ func (s *kvStore) info() (map[string]string, error) {
 	return fields, err
 }
 
-// call returns a bulk string's content, or nil for OK. Any other response is an error.
+// call returns a bulk string's content, or nil for OK and PONG. Any other response is an error.
 func (s *kvStore) call(words ...[]byte) ([]byte, error) {
 	header := func(out []byte, kind byte, length int) []byte {
 		return append(strconv.AppendInt(append(out, kind), int64(length), 10), "\r\n"...)
@@ -84,7 +89,7 @@ func (s *kvStore) call(words ...[]byte) ([]byte, error) {
 		return nil, err
 	}
 	line, err := s.reader.ReadSlice('\n')
-	if err != nil || string(line) == "+OK\r\n" {
+	if err != nil || string(line) == "+OK\r\n" || string(line) == "+PONG\r\n" {
 		return nil, err
 	}
 	length, err := strconv.Atoi(string(bytes.TrimSpace(line[1:])))

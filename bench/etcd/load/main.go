@@ -25,6 +25,7 @@ var (
 	system     = flag.String("system", "", "etcd, or kv for the Redis protocol")
 	endpoints  = flag.String("endpoints", "", "HOST:PORT of every node, separated by commas")
 	reads      = flag.Bool("reads", false, "measure linearizable reads instead of writes")
+	pings      = flag.Bool("pings", false, "measure PING, which involves no Raft, instead of writes; only for kv")
 	spread     = flag.Bool("spread", false, "spread the clients over all nodes instead of using the leader")
 	follower   = flag.Bool("follower", false, "use a follower instead of the leader")
 	observer   = flag.Bool("observer", false, "use the last node, which is an observer")
@@ -72,7 +73,7 @@ func main() {
 
 func run() error {
 	dial := map[string]func(string) (store, error){"etcd": dialEtcd, "kv": dialKv}[*system]
-	if dial == nil || *valueBytes < 32 || (*shared > 0 && *system != "etcd") {
+	if dial == nil || *valueBytes < 32 || (*shared > 0 && *system != "etcd") || (*pings && *system != "kv") {
 		return errors.New("invalid flags; see --help")
 	}
 	nodes := strings.Split(*endpoints, ",")
@@ -230,6 +231,8 @@ func (c *client) measure(begin, end time.Time, arrivals <-chan time.Time) error 
 		arrivals = nil
 	} else if *reads {
 		request = c.read
+	} else if *pings {
+		request = func(int) error { return c.store.(*kvStore).ping() }
 	}
 	if *roundTrip > 0 {
 		// Clients that start together would stay in one batch.

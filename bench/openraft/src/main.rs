@@ -57,6 +57,9 @@ struct Options {
     /// Confirm reads without waiting for the previous confirmation, which suits long round trips.
     #[arg(long)]
     overlap_reads: bool,
+    /// Use openraft's default heartbeat interval and election timeouts.
+    #[arg(long)]
+    default_timers: bool,
     /// The amount of log between snapshots.
     #[arg(long, default_value_t = 32 << 20, value_parser = clap::value_parser!(u64).range(4096..))]
     snapshot_bytes: u64,
@@ -99,7 +102,7 @@ async fn run(options: Options) -> Result<()> {
         .with_context(|| format!("cannot load the snapshot in {}", dir.display()))?;
     let (map, snapshot_due) = (store.map(), store.snapshot_due());
     let network = Network(voters.clone());
-    let raft = Raft::new(*id, config(*snapshot_bytes)?, network, log.clone(), store).await?;
+    let raft = Raft::new(*id, config(&options)?, network, log.clone(), store).await?;
     if voters.keys().next() == Some(id) && !raft.is_initialized().await? {
         raft.initialize(voters.keys().copied().collect::<BTreeSet<_>>()).await?;
     }
@@ -128,22 +131,25 @@ async fn listen(address: SocketAddr) -> Result<TcpListener> {
     TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))
 }
 
-fn config(snapshot_bytes: u64) -> Result<Arc<Config>> {
-    let config = Config {
+fn config(options: &Options) -> Result<Arc<Config>> {
+    let mut timers = Config::default();
+    if !options.default_timers {
         // The defaults would start elections on a busy machine. The interval of heartbeats is also
         // their timeout.
-        heartbeat_interval: 250,
-        heartbeat_min_interval: Some(250),
-        election_timeout_min: 1000,
-        election_timeout_max: 2000,
+        timers.heartbeat_interval = 250;
+        timers.heartbeat_min_interval = Some(250);
+        timers.election_timeout_min = 1000;
+        timers.election_timeout_max = 2000;
+    }
+    let config = Config {
         install_snapshot_timeout: 10_000,
         // As in openraft's own benchmark.
         max_payload_entries: 1024,
         // The store counts bytes, and requests the snapshots.
         snapshot_policy: SnapshotPolicy::Never,
         // A follower that is slightly behind must not need a snapshot.
-        max_in_snapshot_log_to_keep: snapshot_bytes / 2048,
-        ..Config::default()
+        max_in_snapshot_log_to_keep: options.snapshot_bytes / 2048,
+        ..timers
     };
     Ok(Arc::new(config.validate()?))
 }

@@ -15,8 +15,7 @@ use futures_util::{SinkExt as _, Stream, StreamExt as _};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, VoteRequest,
-    VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{EmptyNode, Snapshot};
@@ -85,16 +84,16 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> RpcResult<AppendEntriesResponse<Types>> {
+    ) -> RpcResult<AppendResult<Types>> {
         let mut results = self.stream_append(stream::iter([request]), option).await?;
-        Ok(results.next().await.ok_or_else(|| unreachable(unexpected()))??.into())
+        results.next().await.ok_or_else(|| unreachable(unexpected()))?
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         requests: S,
         _: RPCOption,
-    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<StreamAppendResult<Types>>>>>
+    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<AppendResult<Types>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
@@ -157,7 +156,7 @@ struct Pipeline<S> {
 impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
     /// Sends all available requests in one write, and returns the next response. Returns `None`
     /// once the requests have ended and all have a response.
-    fn poll(&mut self, cx: &mut Context) -> Poll<io::Result<Option<StreamAppendResult<Types>>>> {
+    fn poll(&mut self, cx: &mut Context) -> Poll<io::Result<Option<AppendResult<Types>>>> {
         let connection = &mut self.connection;
         while connection.poll_ready_unpin(cx)?.is_ready()
             && let Poll::Ready(Some(request)) = self.requests.poll_next_unpin(cx)
@@ -173,7 +172,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
         match ready!(connection.poll_next_unpin(cx)).ok_or(io::ErrorKind::UnexpectedEof)?? {
             Response::Append(result) if self.in_flight > 0 => {
                 self.in_flight -= 1;
-                Poll::Ready(Ok(Some(result)))
+                Poll::Ready(Ok(Some(result.map_err(Into::into))))
             }
             _ => Poll::Ready(Err(unexpected())),
         }
@@ -226,7 +225,8 @@ async fn respond_to_appends(
         _ => future::ready(None),
     });
     let results = kv.raft().stream_append(stream::iter([first]).chain(rest));
-    let results = results.map(|result| result.map(Response::Append).map_err(io::Error::other));
+    let response = |result: AppendResult<Types>| Response::Append(result.map_err(Into::into));
+    let results = results.map(|result| result.map(response).map_err(io::Error::other));
     // `forward` flushes only when no further response is ready.
     Ok(results.forward(responses).await?)
 }

@@ -11,6 +11,7 @@ pub mod brokers;
 pub mod case;
 mod chaos;
 pub mod checks;
+mod churn;
 pub mod confine;
 pub mod damage;
 mod dev;
@@ -86,6 +87,8 @@ pub enum Group {
     LargeJoin(large_join::Options),
     /// Checks that log directories stay within their limits under writes at full speed.
     Retention,
+    /// Checks that memory, descriptors, threads and files level off in a year of churn.
+    Churn,
     /// Runs `quorate dev --brokers 3` in a terminal, and as a test cluster.
     Dev(dev::Options),
     /// Checks the memory of three controllers that hold a million partitions.
@@ -124,6 +127,7 @@ impl Group {
             Group::Kubernetes(options) => kubernetes::cases(options),
             Group::LargeJoin(options) => vec![large_join::case(options)],
             Group::Retention => vec![retention::case()],
+            Group::Churn => vec![churn::case()],
             Group::Dev(options) => vec![dev::case(&options)],
             Group::Partitions(options) => vec![partitions::case(options)],
             Group::Monitoring(options) => monitoring::cases(options),

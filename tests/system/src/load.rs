@@ -1,6 +1,7 @@
 //! A load generator for Quorate and Java controllers: simulated brokers and admin clients on real
 //! sockets. It tracks what it has asked for, and [`Load::verify`] compares that with the log.
 
+mod churn;
 mod observer;
 mod watch;
 mod work;
@@ -113,12 +114,17 @@ impl Load {
             absent: None,
         };
         for id in (FIRST_BROKER..).take(brokers) {
-            load.register(id, -1)?;
-            load.broker(id)?.join()?;
+            load.add_broker(id)?;
         }
         // Controllers that start together may need several elections.
         load.epoch = load.cluster.wait_for_voters()?.epoch;
         Ok(load)
+    }
+
+    /// Registers and unfences a new broker.
+    pub(crate) fn add_broker(&mut self, id: i32) -> Result<()> {
+        self.register(id, -1)?;
+        self.broker(id)?.join()
     }
 
     pub fn leader(&mut self) -> Result<i32> {
@@ -243,15 +249,6 @@ impl Load {
     pub fn unfence(&mut self, id: i32) -> Result<()> {
         self.broker(id)?.join()?;
         self.mark_committed()
-    }
-
-    /// Starts a new incarnation of a broker that has shut down. It fetches the log from the start.
-    pub fn restart_broker(&mut self, id: i32) -> Result<()> {
-        let previous = self.broker(id)?.epoch();
-        Task::stop_all(self.fetchers.remove(&id).and_then(|(task, _)| task))?;
-        self.register(id, previous)?;
-        self.start_fetching()?;
-        self.unfence(id)
     }
 
     /// Returns the size of a controller's log directory.
@@ -416,7 +413,7 @@ impl Load {
         Ok(())
     }
 
-    fn broker(&mut self, id: i32) -> Result<&mut FakeBroker> {
+    pub(crate) fn broker(&mut self, id: i32) -> Result<&mut FakeBroker> {
         self.brokers.get_mut(&id).with_context(|| format!("no broker {id}"))
     }
 

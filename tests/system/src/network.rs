@@ -18,7 +18,7 @@ use serde_json::Value;
 pub const NODES: [u8; 5] = [1, 2, 3, 4, 5];
 
 /// The last byte of the bridge's own address.
-pub(crate) const HUB: u8 = 254;
+pub const HUB: u8 = 254;
 
 pub(crate) const RAFT_PORT: u16 = 9093;
 

@@ -196,7 +196,7 @@ pub(super) fn run(
     for plot in &report.plots {
         fs::create_dir_all(&report.plot_dir)?;
         let file = report.plot_dir.join(format!("{}.svg", plot.name()));
-        write(&file, &plot.svg(&report)?)?;
+        write(&file, &plot.svg()?)?;
         println!("plot: {}", file.display());
     }
     let verdict = render::verdict(&report);

@@ -3,8 +3,8 @@
 
 mod crash;
 mod distance;
-mod etcd;
-mod openraft;
+pub(super) mod etcd;
+pub(super) mod openraft;
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -40,6 +40,9 @@ const OPENRAFT: &str = "openraft";
 const ETCD: &str = "etcd";
 const ETCD_SHARED: &str = "etcd, shared connections";
 
+/// The clients of [`Load::ManyWrites`]. `kv` accepts 512 connections.
+const MANY_CLIENTS: u32 = 500;
+
 /// A value of `--systems`.
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
 enum Choice {
@@ -54,6 +57,10 @@ enum Load {
     Writes,
     /// Reads on the leader.
     Reads,
+    /// Writes on the leader from 500 clients, on loopback.
+    ManyWrites,
+    /// PING, which costs only the sockets and the front end. On loopback and without etcd.
+    Pings,
     /// Writes on all nodes, on loopback and without openraft.
     SpreadWrites,
     /// Reads on all nodes, on loopback and without openraft.
@@ -73,6 +80,8 @@ impl Load {
         match self {
             Load::Writes => "writes on the leader",
             Load::Reads => "reads on the leader",
+            Load::ManyWrites => "writes of 500 clients",
+            Load::Pings => "PING, without Raft",
             Load::SpreadWrites => "writes on all nodes",
             Load::SpreadReads => "reads on all nodes",
             Load::FollowerWrites => "writes on a follower",
@@ -113,8 +122,8 @@ pub(crate) struct Options {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "writes,reads,spread-writes,spread-reads,follower-writes,follower-reads,\
-                         reads-of-five,observer-reads"
+        default_value = "writes,reads,many-writes,pings,spread-writes,spread-reads,\
+                         follower-writes,follower-reads,reads-of-five,observer-reads"
     )]
     loads: Vec<Load>,
     /// The round trips between the voters; 0 is loopback [default: 0,2,10,40, or 0,2 with --quick].
@@ -169,6 +178,9 @@ enum Kind {
 impl System {
     /// openraft leaves the forwarding of writes to the application.
     fn runs(&self, load: Load) -> bool {
+        if load == Load::Pings {
+            return matches!(self.kind, Kind::Quorate | Kind::Openraft);
+        }
         !(self.kind == Kind::Openraft && (load.is_spread() || load == Load::FollowerWrites))
             && (self.name == QUORATE || !load.has_five_voters())
     }
@@ -246,7 +258,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     })
 }
 
-fn build_go_programs() -> Result<PathBuf> {
+pub(super) fn build_go_programs() -> Result<PathBuf> {
     let mut dir = PathBuf::new();
     step(CHECK, "build etcd and the client", || {
         dir = go::build("bench/etcd")?;
@@ -343,7 +355,7 @@ impl<'a> Cluster<'a> {
             (None, Kind::Openraft) => openraft::start,
             (None, _) => etcd::start,
         };
-        start(&self.system.binary, self.dir, &self.members, member, flags)
+        start(Command::new(&self.system.binary), self.dir, &self.members, member, flags)
     }
 }
 
@@ -359,11 +371,13 @@ impl Bench {
         let cluster = Cluster::create(system, dir)?;
         let nodes = cluster.members.iter().map(|member| cluster.start(member, &[]));
         let mut nodes = nodes.collect::<Result<Vec<_>>>()?;
-        let flags = [format!("--clients={}", self.clients)];
+        let clients = if load == Load::ManyWrites { MANY_CLIENTS } else { self.clients };
+        let flags = [format!("--clients={clients}"), format!("--pings={}", load == Load::Pings)];
         let Report { report, before, after } = self.run_load(&cluster, &mut nodes, load, &flags)?;
         let operations = number(&report, "/operations")?;
         // etcd and older builds of `kv` report no syncs.
-        let syncs = report["syncs"].as_f64().filter(|_| !load.reads());
+        let syncs =
+            if load.reads() || load == Load::Pings { None } else { report["syncs"].as_f64() };
         Ok(self
             .sample(&report)?
             .with("CPU µs/operation", after.cpu_us_since(before, operations))

@@ -46,7 +46,7 @@ const OUTAGE_DETAILS: &[&str] = &[
     "Request to last ISR change, ms",
 ];
 
-const SECTIONS: [Section; 8] = [
+const SECTIONS: [Section; 9] = [
     Section {
         command: "outage --disk --pause-ms 50 --broker-opts=-XX:TieredStopAtLevel=1",
         name: Some(super::outage::ON_DISK),
@@ -74,7 +74,7 @@ const SECTIONS: [Section; 8] = [
         ..WHOLE
     },
     Section {
-        command: "kv --round-trips 0 --loads writes,reads --rounds 12 --seconds 3",
+        command: "kv --round-trips 0 --loads writes,reads,many-writes,pings --rounds 12 --seconds 3",
         omitted: &["p50 ms"],
         medians: &["p99 ms", "CPU µs/operation", "MiB"],
         has_ratios: true,
@@ -91,6 +91,7 @@ const SECTIONS: [Section; 8] = [
         omitted: &["Epochs", "First acknowledgement, ms"],
         ..WHOLE
     },
+    Section { command: "lost-host", ..WHOLE },
     Section { command: "balance", omitted: &["Moves"], ..WHOLE },
 ];
 

@@ -179,7 +179,7 @@ fn measure(
             sample.with(DELIVER, per_item(start.elapsed().as_secs_f64()))
         }
         Dimension::Acls => {
-            let created = load.create_acls(size)?.seconds;
+            let created = load.create_acls("team", size)?.seconds;
             usage = Some(load.cluster.usage(leader)?);
             let requests = partitions / 100;
             let each = load.create_forwarded(requests, 64)?.seconds * 1e6 / requests as f64;

@@ -24,7 +24,7 @@ const PARTITIONS_PER_REQUEST: usize = 5000;
 const ENTRIES_PER_REQUEST: usize = 1000;
 const ACLS_PER_REQUEST: usize = 100;
 const TIMEOUT_MS: i32 = 180_000;
-const UNKNOWN_SERVER_ERROR: i16 = -1;
+pub(super) const UNKNOWN_SERVER_ERROR: i16 = -1;
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 
 /// The elapsed time of some work, and the CPU time that the active controller used in it.
@@ -97,18 +97,9 @@ impl Load {
 
     /// Creates topics of one partition, in envelopes that a broker forwards for an ordinary user.
     pub fn create_forwarded(&mut self, count: usize, in_flight: usize) -> Result<Cost> {
-        let (kind, name) = ("User".to_owned(), "user-1".to_owned());
-        // The principal's version comes first.
-        let mut principal = BytesMut::zeroed(2);
-        DefaultPrincipalData { kind, name, ..Default::default() }.encode(0, &mut principal)?;
         let mut requests = Vec::new();
         for topic in self.plan(count, 1).chunks(1) {
-            requests.push(EnvelopeRequest {
-                request_data: Bytes::from(encode(&creation(topic))?).slice(SIZE_LEN..),
-                request_principal: Some(principal.clone().freeze()),
-                client_host_address: Bytes::from_static(&[127, 0, 0, 1]),
-                ..Default::default()
-            });
+            requests.push(forwarded(&creation(topic))?);
         }
         self.send(requests, in_flight, |envelope| {
             match envelope.response_data.clone().map(decode::<CreateTopicsRequest>) {
@@ -181,11 +172,11 @@ impl Load {
         self.send(requests, 1, |it| it.responses.iter().map(|it| it.error_code).collect())
     }
 
-    /// Lets `count` users read one topic each. Every tenth ACL is for a prefix.
-    pub fn create_acls(&mut self, count: usize) -> Result<Cost> {
+    /// Lets `count` users read one topic of a `team` each. Every tenth ACL is for a prefix.
+    pub fn create_acls(&mut self, team: &str, count: usize) -> Result<Cost> {
         let acl = |n: usize| AclCreation {
             resource_type: 2,
-            resource_name: format!("team-{n}-events"),
+            resource_name: format!("{team}-{n}-events"),
             resource_pattern_type: if n.is_multiple_of(10) { 4 } else { 3 },
             principal: format!("User:user-{n}"),
             host: "*".to_owned(),
@@ -263,7 +254,7 @@ impl Load {
     }
 
     /// Sends requests to the active controller. Fails unless all `errors` of all responses are 0.
-    fn send<R: Request>(
+    pub(super) fn send<R: Request>(
         &mut self,
         requests: impl IntoIterator<Item = R>,
         in_flight: usize,
@@ -285,6 +276,24 @@ impl Load {
         }
         Ok(Cost { seconds, cpu_seconds })
     }
+}
+
+/// Wraps a request as a broker does for an ordinary user.
+pub(super) fn forwarded(request: &impl Request) -> Result<EnvelopeRequest> {
+    let user = DefaultPrincipalData {
+        kind: "User".to_owned(),
+        name: "user-1".to_owned(),
+        ..Default::default()
+    };
+    // The principal's version comes first.
+    let mut principal = BytesMut::zeroed(2);
+    user.encode(0, &mut principal)?;
+    Ok(EnvelopeRequest {
+        request_data: Bytes::from(encode(request)?).slice(SIZE_LEN..),
+        request_principal: Some(principal.freeze()),
+        client_host_address: Bytes::from_static(&[127, 0, 0, 1]),
+        ..Default::default()
+    })
 }
 
 fn creation(topics: &[Topic]) -> CreateTopicsRequest {

@@ -69,6 +69,7 @@ impl Distance {
             let all = match load {
                 Load::Writes if distance.is_near() => vec![Clients(clients)],
                 Load::Writes => vec![Clients(1), Clients(16), Random],
+                Load::ManyWrites | Load::Pings => Vec::new(),
                 _ if !distance.is_far() || load.is_spread() => Vec::new(),
                 Load::Reads | Load::FollowerReads => vec![Clients(1), Clients(16), Random],
                 _ => vec![Clients(16), Random],
@@ -200,10 +201,10 @@ impl Distance {
             let report = output.with_context(|| case.name())?.report;
             let fastest = number(&report, "/min_us")? / 1e3;
             ensure!(
-                (case.load.reads() && system.kind != Kind::Quorate)
-                    || fastest >= f64::from(self.ms),
-                "a request took {fastest} ms, less than a round trip: the nodes bypass the proxies, \
-                 or do not wait for a majority"
+                fastest >= f64::from(self.ms),
+                "{}: a request took {fastest} ms, less than a round trip: the nodes bypass the \
+                 proxies, or do not wait for a majority",
+                case.name()
             );
             let sample = bench.sample(&report)?.label(ROUND_TRIP, self.name());
             samples.push((index, sample.label("Load", case.name()).label("System", system.name)));

@@ -10,8 +10,8 @@ use crate::kv::Member;
 use crate::step::root;
 
 /// Starts a member with etcd's default settings.
-pub(super) fn start(
-    binary: &Path,
+pub(in crate::bench) fn start(
+    mut server: Command,
     dir: &Path,
     members: &[Member],
     member: &Member,
@@ -21,7 +21,6 @@ pub(super) fn start(
         members.iter().map(|m| format!("node{}=http://{}", m.id, m.raft)).collect();
     let name = format!("node{}", member.id);
     let (client, peer) = (format!("http://{}", member.client), format!("http://{}", member.raft));
-    let mut server = Command::new(binary);
     server.args(["--log-level", "error", "--name", &name, "--data-dir"]).arg(dir.join(&name));
     server.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
     server.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
@@ -30,7 +29,7 @@ pub(super) fn start(
 }
 
 /// Returns the version of etcd that `go.mod` requires.
-pub(super) fn version() -> Result<String> {
+pub(in crate::bench) fn version() -> Result<String> {
     let file = root().join("bench/etcd/go.mod");
     let text = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;
     let line = text.lines().find_map(|line| line.trim().strip_prefix("go.etcd.io/etcd/server/v3 "));

@@ -11,7 +11,7 @@ use crate::kv::Member;
 use crate::step::{cargo, root, step, succeed, target};
 
 /// Lints and builds the program. The gate does neither, because it would have to compile openraft.
-pub(super) fn build() -> Result<PathBuf> {
+pub(in crate::bench) fn build() -> Result<PathBuf> {
     let dir = target().join("bench-openraft");
     for (command, rest) in [("clippy", &["--", "-D", "warnings"][..]), ("build", &[])] {
         step(CHECK, &format!("{command} openraft-kv"), || {
@@ -25,8 +25,8 @@ pub(super) fn build() -> Result<PathBuf> {
 }
 
 /// Starts or restarts a node.
-pub(super) fn start(
-    binary: &Path,
+pub(in crate::bench) fn start(
+    mut node: Command,
     dir: &Path,
     members: &[Member],
     member: &Member,
@@ -34,14 +34,13 @@ pub(super) fn start(
 ) -> Result<Process> {
     let voters: Vec<_> = members.iter().map(|m| format!("{}@{}", m.id, m.raft)).collect();
     let name = format!("node{}", member.id);
-    let mut node = Command::new(binary);
     node.arg(dir.join(&name)).args(["--id", &member.id.to_string(), "--voters", &voters.join(",")]);
     node.args(["--listen", &member.client.to_string()]).args(flags);
     Process::start(&name, &mut node, &dir.join(format!("{name}.log")))
 }
 
 /// Returns the versions of openraft and `raft-log` in the lock file.
-pub(super) fn versions() -> Result<String> {
+pub(in crate::bench) fn versions() -> Result<String> {
     let file = root().join(crate::ci::OPENRAFT).with_extension("lock");
     let text = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;
     let version = |name: &str| {

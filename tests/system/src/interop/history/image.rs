@@ -47,7 +47,7 @@ pub(crate) struct Image {
     pub(crate) topics: BTreeMap<String, Uuid>,
     names: HashMap<Uuid, String>,
     pub(crate) partitions: Partitions,
-    /// The number of ACLs that were created.
+    /// The number of ACLs.
     pub(crate) acls: usize,
 }
 
@@ -160,6 +160,9 @@ impl Image {
                 merge(partition.context("unknown partition")?, change);
             }
             MetadataRecord::AccessControlEntry(_) => self.acls += 1,
+            MetadataRecord::RemoveAccessControlEntry(_) => {
+                self.acls = self.acls.checked_sub(1).context("unknown ACL")?;
+            }
             _ => {}
         }
         Ok(())
