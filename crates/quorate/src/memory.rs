@@ -3,18 +3,14 @@
 //! With mimalloc they add 10 MiB to an idle node. At a million partitions they shorten bulk
 //! operations, which wait mostly for address translation and cache misses.
 
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use quorate_server::Statistics;
-use quorate_storage::{LOG_DIR, RealFs, Snapshots};
 use tokio::sync::watch;
 
 /// The number of partitions from which huge pages are used.
 const LARGE_IMAGE: usize = 200_000;
-/// The size of their snapshot, with three replicas each.
-const LARGE_SNAPSHOT_BYTES: u64 = 24_000_000;
 
 /// Whether this process has disabled huge pages. If its parent has, they stay disabled.
 static IS_SUSPENDED: AtomicBool = AtomicBool::new(false);
@@ -28,16 +24,6 @@ pub(crate) fn suspend_huge_pages() {
 pub(crate) fn restore_huge_pages() {
     if IS_SUSPENDED.swap(false, Relaxed) {
         set_disabled(false);
-    }
-}
-
-/// Enables huge pages again if the node is about to load a large image. That saves a page fault for
-/// every 40 partitions.
-pub(crate) fn prepare_for_snapshot(metadata_dir: &Path) {
-    // The start reports a directory that cannot be read.
-    let files = Snapshots::new(RealFs, metadata_dir.join(LOG_DIR)).list().unwrap_or_default();
-    if files.snapshots.last().is_some_and(|latest| latest.size >= LARGE_SNAPSHOT_BYTES) {
-        restore_huge_pages();
     }
 }
 
@@ -93,16 +79,5 @@ mod tests {
         suspend_huge_pages();
         assert!(is_disabled_at(LARGE_IMAGE - 1).await);
         assert!(!is_disabled_at(LARGE_IMAGE).await);
-
-        suspend_huge_pages();
-        let dir = tempfile::tempdir().unwrap();
-        let log_dir = dir.path().join(LOG_DIR);
-        std::fs::create_dir(&log_dir).unwrap();
-        let path = log_dir.join("00000000000000000009-0000000001.checkpoint");
-        for size in [LARGE_SNAPSHOT_BYTES - 1, LARGE_SNAPSHOT_BYTES] {
-            std::fs::File::create(&path).unwrap().set_len(size).unwrap();
-            prepare_for_snapshot(dir.path());
-            assert_eq!(transparent_huge_pages_are_disabled(), Ok(size < LARGE_SNAPSHOT_BYTES));
-        }
     }
 }

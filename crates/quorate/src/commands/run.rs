@@ -169,7 +169,6 @@ async fn serve(
 ) -> Result<StopReason, Failure> {
     let mut stop_signals = signals::StopSignals::install()
         .map_err(|error| internal(format!("cannot install signal handlers: {error}")))?;
-    memory::prepare_for_snapshot(&config.metadata_dir);
     let server = Server::start_with_loggers(config, disk(), Some(Box::new(context.levels)))?;
     context.started.get_or_init(|| server.inspector());
     on_start();
