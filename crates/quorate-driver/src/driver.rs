@@ -43,7 +43,7 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::command::Command;
+use quorate_core::command::{Command, Reply};
 use quorate_core::config::{Config, Recovered};
 use quorate_core::history::Stored;
 use quorate_core::io::{
@@ -158,6 +158,7 @@ pub struct Driver<R: Replies> {
     actions: Actions<R>,
     limits: Limits,
     records_steps: bool,
+    fetch_timeout: Duration,
     wall_ms: i64,
     log: Log,
     /// Checks whether a batch starts at an offset below the tail.
@@ -215,6 +216,7 @@ impl<R: Replies> Driver<R> {
         } = config;
         // An idle leader holds a Fetch for this long. Its response must arrive before either timeout.
         let longest_wait = core.fetch_timeout.min(core.request_timeout) / 2;
+        let fetch_timeout = core.fetch_timeout;
         core.fetch_max_wait = core.fetch_max_wait.min(longest_wait);
         let now = Instant::default();
         let election = recovered.election.as_ref();
@@ -239,6 +241,7 @@ impl<R: Replies> Driver<R> {
             actions: Actions::default(),
             limits,
             records_steps,
+            fetch_timeout,
             wall_ms,
             log,
             history: HistoryState::new(reader.clone()),
@@ -401,7 +404,12 @@ impl<R: Replies> Driver<R> {
     /// Reports a result of those probes. See [`Command::LeaderHost`].
     #[doc(hidden)]
     pub fn on_leader_host(&mut self, now: Instant, epoch: Epoch, is_silent: bool) {
-        self.replica.handle(now, Command::LeaderHost { epoch, is_silent }, &mut self.output);
+        let reply =
+            self.replica.handle(now, Command::LeaderHost { epoch, is_silent }, &mut self.output);
+        if is_silent && matches!(reply, Reply::Done) {
+            let timeout_at = now + self.fetch_timeout;
+            self.on_service_input(ServiceInput::LeaderHostSilent { timeout_at });
+        }
         self.step(now, Input::Tick);
     }
 

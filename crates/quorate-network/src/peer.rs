@@ -81,6 +81,8 @@ pub(crate) struct Peer {
     acknowledgements: Acknowledgements,
     /// The latest connection, for the probes of this peer's host.
     pub(crate) path: watch::Sender<Option<Path>>,
+    /// Changes when those probes find that a silent host responds again.
+    host_returns: watch::Receiver<()>,
     rotation: Rotation,
     may_switch_at: Instant,
     transfer: Transfer,
@@ -137,6 +139,7 @@ impl Peer {
         shared: Shared,
         newest: Newest,
         acknowledgements: Acknowledgements,
+        host_returns: watch::Receiver<()>,
     ) -> Peer {
         // Only to spread reconnects: a number that differs between processes and peers.
         let chance = (u64::from(std::process::id()) << 32) | u64::from(to.0.unsigned_abs()) | 1;
@@ -150,6 +153,7 @@ impl Peer {
             newest,
             acknowledgements,
             path: watch::Sender::new(None),
+            host_returns,
             begun: 0,
             link: None,
             may_reconnect: false,
@@ -254,8 +258,10 @@ impl Peer {
                 self.shared.traffic.renewals.add(1);
             }
         }
-        if self.link.is_none() {
+        while self.link.is_none() {
+            let has_returned = self.host_returns.borrow_and_update().has_changed();
             if let Some(trouble) = &self.trouble
+                && !has_returned
                 && Instant::now() < trouble.retry_at
             {
                 return End::Answered(Err(trouble.last));
@@ -281,6 +287,12 @@ impl Peer {
                     Err(failure) => return End::Failed(failure),
                 },
                 end = moved(&mut self.newest, endpoint) => return end,
+                // The kernel repeats a lost SYN only after a second. Meanwhile a leader that needs
+                // this voter could not commit, and might resign.
+                Ok(()) = self.host_returns.changed() => {
+                    self.host_returns.mark_changed();
+                    continue;
+                }
             };
             self.use_connection(endpoint, opened);
         }

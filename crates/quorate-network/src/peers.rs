@@ -140,6 +140,7 @@ struct Slot {
     /// Only the latest matters, because each covers the earlier ones.
     acknowledgements: watch::Sender<Option<(CorrelationId, Request)>>,
     path: watch::Receiver<Option<Path>>,
+    host_returns: watch::Sender<()>,
     last_used: u64,
     task: JoinHandle<()>,
 }
@@ -282,6 +283,11 @@ impl Peers {
         if let Some(probe) = &mut self.host_probe
             && let Some(report) = probe.reports.recv().await
         {
+            if !report.is_silent
+                && let Some(slot) = self.slots.get(&probe.leader.1)
+            {
+                slot.host_returns.send_replace(());
+            }
             return report;
         }
         std::future::pending().await
@@ -318,13 +324,21 @@ impl Peers {
         let slot = self.slots.entry(to.id).or_insert_with(|| {
             let (sender, receiver) = watch::channel(None);
             let (acknowledgements, latest) = watch::channel(None);
-            let peer =
-                Peer::new(to.id, self.settings.clone(), self.shared.clone(), receiver, latest);
+            let (host_returns, returns) = watch::channel(());
+            let peer = Peer::new(
+                to.id,
+                self.settings.clone(),
+                self.shared.clone(),
+                receiver,
+                latest,
+                returns,
+            );
             let path = peer.path.subscribe();
             Slot {
                 newest: sender,
                 acknowledgements,
                 path,
+                host_returns,
                 last_used: 0,
                 task: tokio::spawn(peer.run()),
             }

@@ -24,6 +24,7 @@ pub(crate) const CASES: &[Confined] = &[
     ("jitter", conditions::jitter),
     ("saturated", conditions::saturated),
     ("saturated-by-leader", conditions::saturated_by_leader),
+    ("short-gaps", conditions::short_gaps),
     ("short-sessions", conditions::short_sessions),
 ];
 

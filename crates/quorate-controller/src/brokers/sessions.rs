@@ -13,6 +13,9 @@ const UNKNOWN_OFFSET: i64 = -1;
 pub(super) struct Sessions {
     sessions: BTreeMap<i32, Session>,
     timeout: Duration,
+    /// No session starts before this time. Brokers notice a lost controller host by their own
+    /// timers, so an early election must not shorten their time to find the new leader.
+    earliest_start: Instant,
     next_check: Instant,
 }
 
@@ -25,7 +28,12 @@ impl Sessions {
     /// Gives each unfenced broker a full session in which to find the new leader.
     pub(super) fn new(turn: &Turn<'_, '_>) -> Sessions {
         let timeout = turn.config().broker_session_timeout;
-        let mut sessions = Sessions { sessions: BTreeMap::new(), timeout, next_check: turn.now() };
+        let mut sessions = Sessions {
+            sessions: BTreeMap::new(),
+            timeout,
+            earliest_start: turn.cx.failover_timeout_at(),
+            next_check: turn.now(),
+        };
         for broker in turn.latest().brokers().filter(|broker| !broker.is_fenced()) {
             sessions.renew(broker.id(), turn.now(), UNKNOWN_OFFSET);
         }
@@ -71,7 +79,7 @@ impl Sessions {
         let mut expired = Vec::new();
         self.sessions.retain(|&broker, session| {
             session.last_contact = now.min(session.last_contact + stall);
-            let expiry = session.last_contact + self.timeout;
+            let expiry = session.last_contact.max(self.earliest_start) + self.timeout;
             if expiry <= now {
                 expired.push((expiry, broker));
                 return false;

@@ -40,6 +40,7 @@ pub(super) struct State {
     pub(super) actions: Vec<ServiceAction>,
     pub(super) kraft_version: KRaftVersion,
     pub(super) voters: Vec<NodeId>,
+    pub(super) failover_timeout_at: Instant,
     config: HostConfig,
     random: Xoshiro256PlusPlus,
     last_id: u64,
@@ -52,6 +53,7 @@ impl State {
             actions: Vec::new(),
             kraft_version: KRaftVersion(0),
             voters: Vec::new(),
+            failover_timeout_at: Instant::default(),
             random: Xoshiro256PlusPlus::from_seed(config.seed),
             config,
             last_id: 0,
@@ -96,6 +98,13 @@ impl Context<'_> {
             Some(clock) => clock(),
             None => self.now.since_start().as_millis().try_into().unwrap_or(i64::MAX),
         }
+    }
+
+    /// The time by which the fetch timeout would have replaced the last leader whose host was silent.
+    /// It is in the future after an early election. Clients do not notice the loss any sooner.
+    #[doc(hidden)]
+    pub fn failover_timeout_at(&self) -> Instant {
+        self.state.failover_timeout_at
     }
 
     /// Returns a random number. It is not suitable for secrets.

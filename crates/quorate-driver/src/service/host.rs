@@ -82,6 +82,9 @@ pub enum ServiceInput {
     /// Causes a [`ServiceEvent::Wake`]. The caller bounds their number.
     #[doc(hidden)]
     Wake,
+    /// Sets [`Context::failover_timeout_at`].
+    #[doc(hidden)]
+    LeaderHostSilent { timeout_at: Instant },
 }
 
 /// An action that the owner of a [`ServiceHost`] carries out, in order.
@@ -198,6 +201,9 @@ impl<S: Service> ServiceHost<S> {
             }
             ServiceInput::KRaftVersion(version) => self.state.kraft_version = version,
             ServiceInput::Voters(voters) => self.state.voters = voters,
+            ServiceInput::LeaderHostSilent { timeout_at } => {
+                self.state.failover_timeout_at = timeout_at;
+            }
             ServiceInput::Wake => self.internal.push_back(ServiceEvent::Wake),
         }
     }

@@ -123,6 +123,25 @@ pub(super) fn saturated_by_leader(stage: &Stage) -> Result<()> {
     })
 }
 
+/// With one follower gone, a hint cannot elect anybody. The other follower must fetch again before
+/// the leader resigns, although its attempts to connect during the gap were lost.
+pub(super) fn short_gaps(stage: &Stage) -> Result<()> {
+    let mut quorum = Quorum::start(stage, &writer("inflight=1,size=100,rate=20"))?;
+    quorum.kill(quorum.followers()[0])?;
+    quorum.endure(
+        |quorum| {
+            for ms in [350, 1350] {
+                links::isolate(quorum.leader)?;
+                sleep(Duration::from_millis(ms));
+                ensure!(network::heal()? > 0, "no packet was dropped");
+                sleep(3 * SECOND);
+            }
+            Ok(())
+        },
+        |_| Ok("gaps of 350 and 1,350 ms, with a voter down".to_owned()),
+    )
+}
+
 /// The probes pass TLS and SASL, renew their sessions, and leave no warning.
 pub(super) fn short_sessions(stage: &Stage) -> Result<()> {
     const LOGIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required \

@@ -24,7 +24,7 @@ pub(super) fn drop_incoming(node: u8, packets: &str) -> Result<()> {
 /// Drops all packets in both directions from one instant on, until [`network::heal`].
 pub(super) fn isolate(node: u8) -> Result<()> {
     let rules = format!(
-        "{FAULTS} add rule faults input drop; \
+        "{FAULTS} add rule faults input counter drop; \
          add chain faults output {{ type filter hook output priority 0; policy drop; }}"
     );
     stdout_of(network::command(node).args(["nft", &rules])).map(drop)

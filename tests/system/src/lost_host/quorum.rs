@@ -120,6 +120,10 @@ impl Quorum<'_> {
         VOTERS.into_iter().filter(|node| *node != self.leader).collect()
     }
 
+    pub(super) fn kill(&mut self, node: u8) -> Result<()> {
+        self.cluster.node_mut(node.into())?.take_process()?.signal(Signal::KILL)
+    }
+
     pub(super) fn pause(&mut self, nodes: &[u8], time: Duration) -> Result<()> {
         for &node in nodes {
             self.cluster.process(node.into())?.signal(Signal::STOP)?;

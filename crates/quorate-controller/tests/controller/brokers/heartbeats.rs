@@ -1,6 +1,7 @@
 use std::time::Duration;
 
 use quorate_core::message::code::*;
+use quorate_driver::service::ServiceInput;
 
 use super::cluster::*;
 
@@ -53,6 +54,24 @@ fn a_failover_grants_one_full_session() {
     cluster.advance(Duration::from_millis(1));
     assert_eq!(ALL.map(|id| cluster.is_fenced(id)), [true, false, true, true]);
     assert!(!cluster.beat(1, |_| {}).is_fenced);
+}
+
+#[test]
+fn an_early_election_leaves_brokers_as_much_time_as_the_fetch_timeout() {
+    let mut cluster = Cluster::new();
+    cluster.depose();
+    let timeout_at = cluster.now() + Duration::from_secs(2);
+    cluster.host.push(ServiceInput::LeaderHostSilent { timeout_at });
+    cluster.elect();
+    cluster.pass(10, &[2]);
+    assert!(!cluster.is_fenced(1));
+    cluster.pass(1, &[2]);
+    assert_eq!(ALL.map(|id| cluster.is_fenced(id)), [true, false, true, true]);
+
+    // The hint does not extend the sessions of a later election.
+    cluster.failover();
+    cluster.pass(9, &[]);
+    assert!(cluster.is_fenced(2));
 }
 
 #[test]
