@@ -183,6 +183,7 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
     pub fn next_task(&mut self, now: Instant, queue: &mut ApplyQueue) -> Option<Task> {
         queue.position = self.position;
         self.trigger.is_scaled = queue.limits.scales_snapshot_interval;
+        self.trigger.times_only_small = queue.limits.times_only_small_snapshots;
         if queue.catch_up.take_if(|at| *at <= self.position).is_some() {
             self.state_machine.caught_up();
         }

@@ -38,6 +38,10 @@ pub struct Limits {
     /// [`bytes_between`](crate::apply::SnapshotTriggers::bytes_between). Such a snapshot does not
     /// wait for the end of a burst.
     pub scales_snapshot_interval: bool,
+    /// Whether [`interval`](crate::apply::SnapshotTriggers::interval) applies only while the last
+    /// snapshot is smaller than 32 MiB.
+    #[doc(hidden)]
+    pub times_only_small_snapshots: bool,
     /// Clients that can wait for a snapshot.
     pub snapshot_waiters: usize,
     /// Retained snapshots that CreateSnapshot requests caused since the start. Without this limit
@@ -73,6 +77,7 @@ impl Default for Limits {
             new_snapshot_grace: Duration::from_secs(60),
             served_snapshot_grace: Duration::from_secs(60),
             scales_snapshot_interval: false,
+            times_only_small_snapshots: false,
             snapshot_waiters: 64,
             requested_snapshots: 8,
             scrub_bytes_per_second: 1 << 20,

@@ -232,6 +232,35 @@ fn the_snapshot_after_a_large_one_waits_until_no_batch_arrives() {
     assert!(node.run(99).contains(&Snapshot(45)), "the state has become small");
 }
 
+/// Returns the number of snapshots in a day with one batch a minute, as of a timer or an election.
+fn snapshots_in_a_quiet_day(size: u64, times_only_small: bool, is_disk_tight: bool) -> usize {
+    let mut node = Fixture::new(99, 99);
+    node.applier.trigger = Trigger::new(SnapshotTriggers::default(), Offset::ZERO, node.now);
+    node.queue.limits.times_only_small_snapshots = times_only_small;
+    node.queue.push(Notice::SnapshotWritten(size));
+    let mut count = 0;
+    for _ in 0..24 * 60 {
+        node.now = node.now + Duration::from_secs(60);
+        node.commit(1);
+        if node.run(99).iter().any(|call| matches!(call, Snapshot(_))) {
+            count += 1;
+            node.queue.push(Notice::SnapshotWritten(size));
+            node.queue.push(Notice::SnapshotEnded { has_failed: false });
+        } else if is_disk_tight {
+            node.queue.push(Notice::SnapshotWritten(0));
+        }
+    }
+    count
+}
+
+#[test]
+fn time_alone_takes_no_snapshot_of_a_large_application() {
+    assert_eq!(snapshots_in_a_quiet_day(1 << 30, true, false), 0);
+    assert_eq!(snapshots_in_a_quiet_day(1 << 30, true, true), 0, "on a disk that is nearly full");
+    assert_eq!(snapshots_in_a_quiet_day((32 << 20) - 1, true, false), 24, "a small state");
+    assert_eq!(snapshots_in_a_quiet_day(1 << 30, false, false), 24, "a controller");
+}
+
 // KAFKA-14300
 #[test]
 fn leader_changes_do_not_postpone_snapshots() {

@@ -39,6 +39,8 @@ const BURST_GAP: Duration = Duration::from_millis(100);
 const LONGEST_DELAY: Duration = Duration::from_secs(30);
 /// The wait also ends at this ratio of new log to the last snapshot (Raft dissertation, 5.1.2).
 const EXPANSION_FACTOR: u64 = 4;
+/// A snapshot below this size is cheap enough to be repeated only because time has passed.
+const SMALL_STATE: u64 = 32 << 20;
 
 /// Tracks the progress since the last snapshot.
 #[derive(Debug)]
@@ -46,6 +48,10 @@ pub(crate) struct Trigger {
     triggers: SnapshotTriggers,
     /// See [`Limits::scales_snapshot_interval`](crate::Limits::scales_snapshot_interval).
     pub(crate) is_scaled: bool,
+    /// Whether the interval applies only to a small state.
+    pub(crate) times_only_small: bool,
+    /// Whether the last snapshot, if there is one, was smaller than [`SMALL_STATE`].
+    is_small: bool,
     /// The end of the last snapshot, and the bytes applied since.
     last: Mark,
     /// The value to restore to `last` if the snapshot being written fails.
@@ -73,6 +79,8 @@ impl Trigger {
         Trigger {
             triggers,
             is_scaled: false,
+            times_only_small: false,
+            is_small: true,
             last: Mark { end, bytes: 0, at: now },
             before: None,
             failures: 0,
@@ -94,14 +102,22 @@ impl Trigger {
 
     pub(crate) fn on_loaded(&mut self, end: Offset, size: u64, now: Instant) {
         let is_writing = self.is_writing();
-        *self =
-            Trigger { size, is_scaled: self.is_scaled, ..Trigger::new(self.triggers, end, now) };
+        *self = Trigger {
+            is_scaled: self.is_scaled,
+            times_only_small: self.times_only_small,
+            ..Trigger::new(self.triggers, end, now)
+        };
+        self.on_written(size);
         self.before = is_writing.then_some(self.last);
     }
 
     /// Records the size of a snapshot that has been written.
     pub(crate) fn on_written(&mut self, size: u64) {
         self.size = size;
+        // The driver reports 0 when the disk has no space for a long log. The state has not shrunk.
+        if size > 0 {
+            self.is_small = size < SMALL_STATE;
+        }
     }
 
     /// Whether `position` is beyond the last snapshot.
@@ -126,7 +142,9 @@ impl Trigger {
             return None;
         }
         let by_bytes = self.has_enough().then(|| self.end_of_burst().unwrap_or(self.last.at));
-        let by_time = self.triggers.interval.map(|interval| self.last.at + interval);
+        let interval =
+            if self.times_only_small && !self.is_small { None } else { self.triggers.interval };
+        let by_time = interval.map(|interval| self.last.at + interval);
         let due = by_bytes.into_iter().chain(by_time).min();
         due.map(|due| self.not_before.map_or(due, |not_before| due.max(not_before)))
     }

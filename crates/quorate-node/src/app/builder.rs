@@ -25,6 +25,9 @@ use crate::{Node, NodeConfig};
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 const MIN_SNAPSHOT_INTERVAL_BYTES: u64 = 32 << 20;
 const MIN_SEGMENT_BYTES: u64 = 16 << 10;
+/// The default time between two snapshots of a small state, whose deleted values would otherwise
+/// stay in the log. The nanosecond tells it from an hour that `configure` has set.
+const SMALL_STATE_INTERVAL: Duration = Duration::new(3600, 1);
 
 type Configure = Box<dyn FnOnce(&mut NodeConfig) + Send>;
 
@@ -144,6 +147,9 @@ impl<A: App> Builder<A> {
 
     /// Sets the amount of log between two snapshots. By default it is the size of the last
     /// snapshot, and at least 32 MiB, so that the cost of a write does not grow with the state.
+    ///
+    /// While the last snapshot is smaller than 32 MiB, the node also takes one each hour in which
+    /// the log has grown. An interval from [`configure`](Builder::configure) applies at any size.
     ///
     /// With an explicit amount, a snapshot of 16 MiB or more delays the next one until writes pause
     /// for 100 ms. That delay ends after 30 seconds, or at four times the snapshot's size in log.
@@ -294,8 +300,10 @@ impl<A: App> Builder<A> {
         // `configure` can set the interval too.
         let is_scaled = self.snapshot_bytes.is_none()
             && config.snapshots.bytes_between == MIN_SNAPSHOT_INTERVAL_BYTES;
+        let has_default_interval = config.snapshots.interval == Some(SMALL_STATE_INTERVAL);
         let mut builder = Node::builder(directory, config).connector(self.connector.clone());
         builder.limits.scales_snapshot_interval = is_scaled;
+        builder.limits.times_only_small_snapshots = has_default_interval;
         builder.limits.pipelining = self.pipelining;
         builder = builder.voter_policy(policy);
         if let Some(security) = self.security {
@@ -397,6 +405,7 @@ impl<A: App> Builder<A> {
             return Err(StartError::Setting(format!("node {node} knows no other node; {next}")));
         }
         config.snapshots.bytes_between = self.interval_bytes();
+        config.snapshots.interval = Some(SMALL_STATE_INTERVAL);
         config.retention.bytes = Some(self.interval_bytes());
         self.configure.drain(..).for_each(|change| change(&mut config));
         if self.pool.is_some() && !config.core.static_voters.is_empty() {
