@@ -65,7 +65,8 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// A replicated state machine with typed commands and replies.
 ///
 /// One thread calls these methods, and reads never run during a change. An error or a panic stops
-/// the node, which then reports the message.
+/// the node, which then reports the message. No method is called from an asynchronous task, so each
+/// may block. `quorate_node::testing::check` tests the rules below.
 pub trait App: Send + Sync + 'static {
     /// A change of the state. Its encoding is stored in the log.
     type Command: Codec;
@@ -81,9 +82,12 @@ pub trait App: Send + Sync + 'static {
     /// refuse a command, say so in the reply.
     fn apply(&mut self, at: &Context, command: Self::Command) -> Result<Self::Reply>;
 
-    /// Returns a view of the current state. Another thread iterates over it, so later commands must
-    /// not change it. Writes wait while this method runs. The first leader of a cluster also calls it,
-    /// and [`digest`](App::digest), before the first command.
+    /// Returns a view of the current state. Another thread iterates over it, so later commands and
+    /// loads must not change it. Writes wait while this method runs.
+    ///
+    /// To compare initial states, nodes also call it and [`digest`](App::digest) before the first
+    /// command, and wait for that view. In a cluster whose state is in memory, only the first leader
+    /// does so, and it waits for at most a second.
     ///
     /// # Errors
     /// An error here or in the view does not stop the node. It keeps its log, raises the alarm
@@ -157,7 +161,7 @@ pub trait App: Send + Sync + 'static {
     /// Returns the earliest [`Context::time`] at which [`on_deadline`](App::on_deadline) has work.
     /// It must depend only on the state, including changes that are not [committed](App::commit)
     /// yet, and must be cheap. If it differs after a load or a restart, the node raises the alarm
-    /// `deadline-changed`.
+    /// `deadline-changed`. So skip the cancelled entries of a timer heap, which a snapshot omits.
     ///
     /// The clock runs while there is a deadline. The default, `None`, never starts it.
     fn next_deadline(&self) -> Option<Duration> {

@@ -341,4 +341,7 @@ kinds! {
     /// A certificate that a node needs expires soon, or has expired.
     CertificateExpiring = "certificate-expiring"
         [Warning, Counts, Ready, Any, Warnings, Rule("QuorateCertificateExpiring")],
+    /// An application's database may have had rows of its own when its node joined.
+    UnverifiedState = "unverified-state"
+        [Warning, Counts, Ready, Library, Warnings, IN_APPLICATION],
 }

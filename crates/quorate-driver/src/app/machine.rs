@@ -4,6 +4,7 @@ mod start;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::message::ErrorCode;
@@ -62,6 +63,7 @@ pub struct Machine<A: App> {
     forwarded: BTreeMap<u64, u64>,
     /// Exists while this node leads.
     stamper: Option<Stamper>,
+    initial_view_timeout: Option<Duration>,
 }
 
 impl<A: App> Machine<A> {
@@ -93,6 +95,7 @@ impl<A: App> Machine<A> {
             first_epoch: None,
             forwarded: BTreeMap::new(),
             stamper: None,
+            initial_view_timeout: None,
         })
     }
 
@@ -137,6 +140,9 @@ impl<A: App> Machine<A> {
             if self.has_failed {
                 // The log moves on, so neither a read nor a snapshot may see this state.
                 self.state.shared.close();
+            }
+            if let Some(is_unverified) = self.state.becomes_unverified.take() {
+                self.reports.set_unverified(is_unverified);
             }
             if self.state.deadline.is_some() && self.state.level.format < 3 {
                 self.reports.on_deadline();

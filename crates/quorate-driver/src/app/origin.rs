@@ -1,7 +1,11 @@
 //! The state with which a cluster begins. A database can have rows before the log has a record.
 
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+
 use super::error::guarded;
-use super::{App, Codec, Result, header, record};
+use super::{App, Codec, Result, Snapshot, header, record};
 
 /// The bit of the stored number of items that marks a state in memory.
 const IN_MEMORY: u64 = 1 << 63;
@@ -22,29 +26,43 @@ pub(super) struct Origin {
 impl Origin {
     /// Reads the whole state. Returns `None` for an application that takes no snapshots.
     pub(super) fn of(app: &impl App) -> Result<Option<Origin>> {
-        let Ok(snapshot) = guarded(|| app.snapshot()).inspect_err(|error| {
-            tracing::warn!(
-                target: "quorate_node::app", ?error,
-                "cannot take a snapshot of the initial state, which must therefore be empty"
+        let empty = Origin::without_items(app);
+        view(app).map(|view| empty.with_items(view)).transpose()
+    }
+
+    /// Like [`of`](Origin::of), but a view that is not read within `timeout` counts as empty.
+    ///
+    /// That errs on the safe side: unless the digests decide, a joining database with any item stops.
+    pub(super) fn within(app: &impl App, timeout: Duration) -> Result<Option<Origin>> {
+        let empty = Origin::without_items(app);
+        let Some(view) = view(app) else { return Ok(None) };
+        let (sender, receiver) = mpsc::channel();
+        let read = move || drop(sender.send(guarded(|| empty.with_items(view))));
+        thread::Builder::new().name("quorate-view".to_owned()).spawn(read)?;
+        let Ok(origin) = receiver.recv_timeout(timeout) else {
+            tracing::info!(
+                target: "quorate_node::app", ?timeout,
+                "the snapshot of the initial state is slow, so that state is recorded as empty"
             );
-        }) else {
-            return Ok(None);
+            return Ok(Some(empty));
         };
-        let (mut items, mut hash) = (0, 0_u64);
-        for record in snapshot.items() {
+        Ok(Some(origin?))
+    }
+
+    fn without_items(app: &impl App) -> Origin {
+        let digest = header::digest(app);
+        Origin { version: app.version(), items: 0, hash: 0, digest, is_in_memory: false }
+    }
+
+    fn with_items(mut self, view: Snapshot) -> Result<Origin> {
+        for record in view.items() {
             let record = record?;
             let step =
                 |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-            hash = hash.wrapping_add(record.iter().fold(0xcbf2_9ce4_8422_2325, step));
-            items += u64::from(record::split(&record)?.0 == record::STATE);
+            self.hash = self.hash.wrapping_add(record.iter().fold(0xcbf2_9ce4_8422_2325, step));
+            self.items += u64::from(record::split(&record)?.0 == record::STATE);
         }
-        Ok(Some(Origin {
-            version: app.version(),
-            items,
-            hash,
-            digest: header::digest(app),
-            is_in_memory: false,
-        }))
+        Ok(self)
     }
 
     pub(super) fn in_memory(self) -> Origin {
@@ -67,6 +85,11 @@ impl Origin {
         }
     }
 
+    /// Whether this state may have rows of its own, although nothing proves that it differs.
+    pub(super) fn is_in_doubt(&self, first: &Origin) -> bool {
+        self.items > 0 && self.equals(first).is_none()
+    }
+
     /// Fails if this node's state differs from the first leader's. Before it is replaced, a doubt
     /// is enough.
     pub(super) fn check(&self, first: &Origin, is_replaced: bool) -> Result<()> {
@@ -79,11 +102,22 @@ impl Origin {
             "this node's initial state {differs} from the first leader's ({} snapshot items here, \
              and {} there), and its data is unchanged. To begin with existing data, use \
              `Recovery::from_state` on the node that has it. To discard this node's data, move its \
-             state and its directory away, and let it join again",
+             state and its directory away, call `Replicated::snapshot` on the leader, and let \
+             this node join again",
             self.items, first.items
         )
         .into())
     }
+}
+
+fn view(app: &impl App) -> Option<Snapshot> {
+    let view = guarded(|| app.snapshot()).inspect_err(|error| {
+        tracing::warn!(
+            target: "quorate_node::app", ?error,
+            "cannot take a snapshot of the initial state, which must therefore be empty"
+        );
+    });
+    view.ok()
 }
 
 impl Codec for Origin {

@@ -66,6 +66,7 @@ struct Inner {
     level: Level,
     /// Whether the directory was formatted for a new cluster, and nothing is applied yet.
     is_new: bool,
+    is_unverified: bool,
     digest: Option<Digest>,
     /// Whether the application has no digest.
     has_no_digest: bool,
@@ -96,6 +97,7 @@ impl Reports {
             version,
             level,
             is_new: false,
+            is_unverified: false,
             digest: None,
             has_no_digest: false,
             is_changed_since_digest: true,
@@ -137,6 +139,17 @@ impl Reports {
     pub fn is_new_cluster(&self) -> bool {
         let inner = self.lock();
         inner.is_new && inner.max_format > 1
+    }
+
+    /// Whether this node has joined with a state on disk that may have had rows of its own. A
+    /// loaded snapshot or a matching digest ends that.
+    pub fn is_unverified(&self) -> bool {
+        self.lock().is_unverified
+    }
+
+    /// Sets [`is_unverified`](Reports::is_unverified).
+    pub fn set_unverified(&self, is_unverified: bool) {
+        self.lock().is_unverified = is_unverified;
     }
 
     /// This node's divergence, if it has one.
@@ -284,6 +297,7 @@ impl Inner {
         }
         if rivals.len() < same {
             (self.matched_at, self.ties, self.divergence) = (Some(at), 0, None);
+            self.is_unverified = false;
             return;
         }
         let is_tie = rivals.len() == same;

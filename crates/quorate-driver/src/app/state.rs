@@ -63,6 +63,8 @@ pub(super) struct State<A> {
     pub(super) deadlines: Deadlines,
     /// This node's state before its first command, if it is one of the cluster's first voters.
     pub(super) own_origin: Option<Origin>,
+    /// Set if the last step has raised or ended the doubt about this node's initial state.
+    pub(super) becomes_unverified: Option<bool>,
     pub(super) scratch: Option<Scratch<A>>,
     pub(super) ignores_digest: bool,
     pub(super) sessions: Sessions,
@@ -111,6 +113,7 @@ impl<A: App> State<A> {
             overdue_since: None,
             deadlines,
             own_origin: None,
+            becomes_unverified: None,
             scratch: None,
             ignores_digest: false,
             sessions,
@@ -200,7 +203,7 @@ impl<A: App> State<A> {
                 if !first.is_in_memory || self.resumed.is_some() {
                     let own =
                         self.own_origin.map_or_else(|| Origin::of(app), |own| Ok(Some(own)))?;
-                    own.map_or(Ok(()), |own| own.check(&first, false))?;
+                    own.map_or(Ok(()), |own| self.compare_origin(&own, &first))?;
                 }
                 self.header.origin = Some(first);
                 return Ok(Ok(None));
@@ -211,6 +214,22 @@ impl<A: App> State<A> {
             }
         };
         Ok(Ok(Some(Output::Reply(reply))))
+    }
+
+    /// A doubt does not stop the node, because two empty databases can have different bytes.
+    fn compare_origin(&mut self, own: &Origin, first: &Origin) -> Result<()> {
+        own.check(first, false)?;
+        if own.is_in_doubt(first) {
+            tracing::warn!(
+                target: "quorate_node::app",
+                "cannot verify that this node's initial state equals the first leader's; \
+                 implement `App::digest`, or begin with one voter and let the others join"
+            );
+            // First voters load no snapshot, so a sound new cluster would keep a warning for ever.
+            let is_joining_database = self.own_origin.is_none() && self.resumed.is_some();
+            self.becomes_unverified = Some(is_joining_database);
+        }
+        Ok(())
     }
 
     /// Moves past a batch of control records.
@@ -237,6 +256,7 @@ impl<A: App> State<A> {
             reader.finish()?;
             self.overdue_since = None;
             self.commit(app, id)?;
+            self.becomes_unverified = Some(false);
             self.deadlines.on_restored(self.header.compare_deadline(app, "`App::load`"));
             Ok(self.check_digest(app)?)
         });

@@ -297,6 +297,8 @@ impl<A: App> Builder<A> {
         }
         machine.check_snapshots(self.scratch, self.ignore_snapshot_digest)?;
         let (directory, marker) = initial_state::adopt(directory, &mut machine)?;
+        let store_doubt =
+            initial_state::remember_doubt(&self.dir, &machine, link.status.subscribe());
         // `configure` can set the interval too.
         let is_scaled = self.snapshot_bytes.is_none()
             && config.snapshots.bytes_between == MIN_SNAPSHOT_INTERVAL_BYTES;
@@ -313,6 +315,9 @@ impl<A: App> Builder<A> {
         let sender =
             Sender::new(&link, &node, &core, &self.connector, reports, self.digest_interval);
         node.runtime.spawn(sender.run());
+        if let Some(task) = store_doubt {
+            node.runtime.spawn(task);
+        }
         if let Some(marker) = marker {
             let (handle, status) = (node.handle().clone(), link.status.subscribe());
             node.runtime.spawn(initial_state::snapshot_after_first_batch(marker, handle, status));

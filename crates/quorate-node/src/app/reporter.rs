@@ -19,6 +19,10 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const DEADLINE_WARNING: Duration = Duration::from_secs(10);
 const CLOCK_STOPPED: &str = "no deadline passes until the cluster has stored format 3. \
     Upgrade and start all voters and observers, and check `max_format`";
+const UNVERIFIED: &str = "this node joined with a database that may differ from the first leader's \
+    initial state, so it may serve rows of its own. Implement `App::digest`, which compares the \
+    states. Or call `Replicated::snapshot` on the leader, move this node's state and directory \
+    away, and let it join again";
 /// An observer counts until it has not fetched for this long, so that it can restart.
 const OBSERVER_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -103,6 +107,9 @@ impl<R: Send + 'static> Sender<R> {
         let mut alarms = self.link.deadlines.get().map_or(Vec::new(), |it| it.alarms());
         alarms.extend(message.map(|message| (AlarmKind::StateDiverged, message)));
         alarms.extend(is_clock_stopped.then(|| (AlarmKind::ClockStopped, CLOCK_STOPPED.into())));
+        if self.reports.is_unverified() {
+            alarms.push((AlarmKind::UnverifiedState, UNVERIFIED.into()));
+        }
         let (quorum, error) = self.handle.on_app_report(alarms).await?;
         self.link.status.send_if_modified(|status| {
             let is_changed = (status.diverged_at, &status.snapshot_error) != (at, &error);

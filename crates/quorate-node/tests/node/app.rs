@@ -1,5 +1,6 @@
 //! The typed API, on real sockets and files.
 
+mod databases;
 mod digests;
 mod disk;
 mod download;

@@ -1,5 +1,7 @@
 //! The startup checks of a [`Machine`], and the first snapshot and records of a cluster.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate_core::OffsetAndEpoch;
 
@@ -20,6 +22,12 @@ impl<A: App> Machine<A> {
         (self.state.scratch, self.state.ignores_digest) = (scratch, ignores_digest);
         let checked = self.state.shared.read(|app| self.state.check_digest(app));
         checked.unwrap_or(Ok(())).map_err(StateError::Open)
+    }
+
+    /// Limits the real time for which a first leader reads its initial state in memory. The
+    /// simulator sets no limit, so that its runs repeat.
+    pub fn limit_initial_view(&mut self, timeout: Duration) {
+        self.initial_view_timeout = Some(timeout);
     }
 
     /// Reads the state on disk of one of a cluster's first voters, unless it has applied the log's
@@ -84,7 +92,11 @@ impl<A: App> Machine<A> {
             Some(_) => self.state.own_origin,
             // A snapshot that fails has its own alarm, and must not keep the cluster from starting.
             None => {
-                let origin = self.state.shared.read(|app| guarded(|| Origin::of(app)).ok()?);
+                let describe = |app: &A| match self.initial_view_timeout {
+                    Some(timeout) => Origin::within(app, timeout),
+                    None => Origin::of(app),
+                };
+                let origin = self.state.shared.read(|app| guarded(|| describe(app)).ok()?);
                 origin.flatten().map(Origin::in_memory)
             }
         };
