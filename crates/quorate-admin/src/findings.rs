@@ -284,7 +284,13 @@ pub(crate) fn wrong_address((at, view): View<'_>, voters: &[DescribedVoter]) -> 
         "node {} responds at {at}, the recorded address of voter {}",
         view.node_id, owner.voter_id
     );
-    Some(Finding::new(FindingKind::WrongAddress, owner.voter_id, &message, ADDRESS_STEP))
+    // A new voter may take the address of the one that it replaces.
+    let step = format!(
+        "{ADDRESS_STEP}. If voter {} is gone for good, remove it {}",
+        owner.voter_id,
+        term("from the voters", "with `remove_voter`")
+    );
+    Some(Finding::new(FindingKind::WrongAddress, owner.voter_id, &message, &step))
 }
 
 const ADDRESS_STEP: &str = "Restart the voters at their recorded addresses, or list the new ones \

@@ -227,7 +227,8 @@ impl Replica {
             let message = format!(
                 "node {me} receives requests for voter {id}, so it listens at that voter's \
                  recorded address. Restart the voters at their recorded addresses, then move one \
-                 at a time"
+                 at a time. If voter {id} is gone for good, remove it {}",
+                term("from the voters", "with `remove_voter`")
             );
             self.raise(now, AlarmKind::WrongAddress, id, message);
         }

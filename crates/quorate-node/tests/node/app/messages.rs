@@ -5,6 +5,7 @@ use std::net::TcpListener;
 
 use quorate_node::app::{self, Replicated};
 
+use crate::app::fleet::{Fleet, wait_for};
 use crate::app::{List, cluster, eventually, write};
 
 #[track_caller]
@@ -46,4 +47,20 @@ async fn errors_of_voter_changes_name_no_flag() {
         cluster.kill(id).await;
     }
     assert_for_programs(admin.leader().await.unwrap_err(), "check the addresses");
+}
+
+#[tokio::test]
+async fn a_voter_at_the_address_of_a_lost_one_advises_the_removal() {
+    let mut fleet = Fleet::started().await;
+    fleet.stop(&[3]).await;
+    app::format(fleet.dir(4), "fleet", 4).joining().unwrap();
+    let builder = Replicated::builder(fleet.dir(4)).listen(fleet.address(3));
+    fleet.start_with(4, builder.peers([fleet.address(1), fleet.address(2)])).await;
+    fleet.node(1).add_voter(4, fleet.address(3)).await.unwrap();
+    let advice = "If voter 3 is gone for good, remove it with `remove_voter`";
+    let has_advice = |alarm: &app::Alarm| alarm.message.contains(advice);
+    wait_for(fleet.node(4), |metrics| metrics.alarms.iter().any(has_advice)).await;
+    fleet.node(1).remove_voter(3).await.unwrap();
+    fleet.wait_for_voters(&[1, 2, 4]).await;
+    fleet.stop(&[1, 2, 4]).await;
 }
