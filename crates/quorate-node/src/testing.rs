@@ -18,28 +18,47 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
 type Settings<A> = Box<dyn Fn(Builder<A>) -> Builder<A> + Send + Sync>;
 
-/// Checks that an application keeps its state across snapshots and restarts, and handles its
-/// deadlines. Returns the replies. It needs no runtime and no network, and waits for no timer.
+/// Checks that an application follows the rules of [`App`], and returns its replies. It needs no
+/// runtime and no network, and waits for no timer.
 ///
 /// It applies the commands a millisecond apart, and then jumps to each deadline: up to one for each
 /// command and 100 more, within 100 years. If a timer still repeats then, it skips three more days in
-/// doubling steps. After any deadlines it applies the commands again, and discards those replies.
-/// After each step it compares the state with:
+/// doubling steps. After any deadlines, and for any state on disk, it applies the commands again, and
+/// discards those replies. After each step it compares the state with copies:
 ///
-/// - a new copy that loads its snapshot, and then applies the next step;
-/// - a copy that loads the snapshot over an older state;
-/// - for a state on disk, that copy and one without loads, each closed and opened again.
+/// | Rule | Test |
+/// |---|---|
+/// | `apply`, `on_deadline` and `digest` are deterministic. | A second copy takes the same steps. |
+/// | A bad command is refused in the reply. | No step may fail or panic. |
+/// | `snapshot` and `digest` work on every state. | They are called before the first command too. |
+/// | A snapshot's view never changes. | It is read only after the next step, or after a load. |
+/// | `load` reads all items, and replaces the whole state. | A new and an older copy load each snapshot. The new one takes the next step. |
+/// | `open` returns what `commit` has stored, and `None` only for a state in memory. | Copies are closed and opened again. |
+/// | `apply` sees the changes that are not committed yet. | Copies take many steps in one batch. |
+/// | So does `next_deadline`. | It must be the same before and after `commit`. |
+/// | Only `commit` stores a change or a load. | Copies are dropped before `commit`, and in the middle of `load`. |
+/// | `on_deadline` handles all that is due. | No deadline may stay due for 3,000 calls. |
+/// | `required_version` is at most `version`. | They are compared for each command. |
 ///
-/// They must agree in their next deadline, their replies and their [digest](App::digest). Without
-/// a digest, their snapshot items must have the same bytes, in any order.
+/// The copies must agree in their next deadline, their replies and their [digest](App::digest).
+/// Without a digest, their snapshot items must have the same bytes, in any order. So a snapshot that
+/// is a database file usually needs a digest.
+///
+/// **It cannot test:**
+///
+/// - that `commit` is atomic in itself, as one transaction or one rename is, or survives a power cut;
+/// - what a kill leaves behind, because a dropped copy runs its destructors;
+/// - a dependence on something that all copies share, such as the machine, the build or the date;
+/// - that `version` rises with a new command or digest, and that `required_version` is high enough;
+/// - that `snapshot`, `digest` and `next_deadline` are cheap;
+/// - code that your commands do not reach, and state that neither the comparison nor a reply shows.
 ///
 /// `open` returns the application for a temporary directory. A state on disk must keep its files
 /// there, because the same directory is passed again to reopen it. The [guide](app#leases-and-timers)
 /// has an example.
 ///
 /// # Errors
-/// A copy differs, a method fails or panics, or a deadline stays due for 3,000 calls. The message
-/// names the step, and counts commands from 1.
+/// A rule is broken. The message names the step, the rule and the remedy. It counts commands from 1.
 pub fn check<A: App>(
     mut open: impl FnMut(&Path) -> Result<A>,
     commands: impl IntoIterator<Item = A::Command>,

@@ -126,6 +126,20 @@ impl<A: App> State<A> {
         batch: &CommittedBatch,
         writer: u64,
     ) -> Result<Vec<Applied<A::Reply>>, String> {
+        self.apply_and(batch, writer, State::commit)
+    }
+
+    /// For the check: applies a batch as if it were the first part of a longer one.
+    pub(super) fn apply_uncommitted(&mut self, batch: &CommittedBatch) -> Result<(), String> {
+        self.apply_and(batch, 0, |_, _, _| Ok(())).map(drop)
+    }
+
+    fn apply_and(
+        &mut self,
+        batch: &CommittedBatch,
+        writer: u64,
+        finish: impl FnOnce(&mut Self, &mut A, OffsetAndEpoch) -> Result<()>,
+    ) -> Result<Vec<Applied<A::Reply>>, String> {
         let mut at = Context::new(batch.base_offset(), batch.epoch(), batch.timestamp());
         let mut results = Vec::new();
         self.header.digest = None;
@@ -138,7 +152,7 @@ impl<A: App> State<A> {
                     results.push(Applied { number: record.number, offset, result });
                 }
             }
-            self.commit(app, OffsetAndEpoch::new(batch.end_offset(), batch.epoch()))
+            finish(self, app, OffsetAndEpoch::new(batch.end_offset(), batch.epoch()))
         });
         applied.map_err(|error| format!("cannot apply offset {}: {error}", at.offset))?;
         Ok(results)

@@ -14,6 +14,7 @@ mod metrics;
 mod old_releases;
 mod recovery;
 mod retired;
+mod rules;
 mod scheduler;
 mod spares;
 mod stalls;
