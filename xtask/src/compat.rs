@@ -20,8 +20,13 @@ use crate::scratch::cargo_in;
 use crate::step::{root, step, succeed, target};
 
 /// The version and commit of each release. Later ones support their interfaces and stored data.
-const RELEASES: [(&str, &str); 4] =
-    [("0.1.0", "4ab4841"), ("0.1.1", "db4b96c"), ("0.1.2", "48033233"), ("0.1.3", "4a9a00e3")];
+const RELEASES: [(&str, &str); 5] = [
+    ("0.1.0", "4ab4841"),
+    ("0.1.1", "db4b96c"),
+    ("0.1.2", "48033233"),
+    ("0.1.3", "4a9a00e3"),
+    ("0.1.4", "d33b4485"),
+];
 
 /// Flags of `cargo xtask compat`.
 #[derive(clap::Args)]
