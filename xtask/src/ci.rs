@@ -56,7 +56,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
 fn format() -> Result<String> {
     succeed(cargo().args(["fmt", "--all", "--check"]))?;
     // Workspaces of their own.
-    for manifest in [FLOOR, OPENRAFT] {
+    for manifest in [FLOOR, OPENRAFT, crate::sqlite::MANIFEST] {
         succeed(cargo().args(["fmt", "--manifest-path", manifest, "--check"]))?;
     }
     Ok(String::new())

@@ -23,11 +23,12 @@ const COMPLETIONS: [(&str, &str); 3] = [
 ];
 
 /// The manual's pages on the library. They keep their paths, so that the links to them work.
-const LIBRARY_PAGES: [&str; 4] = [
+const LIBRARY_PAGES: [&str; 5] = [
     "crates/quorate-node/src/program.md",
     "crates/quorate-node/src/app/guide.md",
     "crates/quorate-driver/src/app/format.md",
     "examples/kv/README.md",
+    "examples/sqlite/README.md",
 ];
 
 /// Flags of `cargo xtask dist`.

@@ -20,7 +20,9 @@ pub(crate) fn run() -> Result<String> {
     // Clippy's own edits are not formatted, so this comes last.
     step("fix", "format", || {
         succeed(cargo().args(["fmt", "--all"]))?;
-        succeed(cargo().args(["fmt", "--manifest-path", crate::ci::OPENRAFT]))?;
+        for manifest in [crate::ci::OPENRAFT, crate::sqlite::MANIFEST] {
+            succeed(cargo().args(["fmt", "--manifest-path", manifest]))?;
+        }
         Ok(String::new())
     })?;
     Ok("2 steps".to_owned())

@@ -19,6 +19,7 @@ mod macos;
 mod manual;
 mod oracle;
 mod sim;
+mod sqlite;
 mod suites;
 
 use std::process::ExitCode;
@@ -58,6 +59,8 @@ enum Check {
     Manual(manual::Options),
     /// Type-checks the library for macOS.
     Macos,
+    /// Lints and tests examples/sqlite, and operates a cluster with a large database under load.
+    Sqlite(sqlite::Options),
     /// Formats the tree and applies clippy's suggestions.
     Fix,
     /// Kills voters under load, and checks that no acknowledged record is lost.
@@ -110,6 +113,7 @@ fn main() -> ExitCode {
         Check::Compat(options) => compat::run(&options),
         Check::Manual(options) => manual::run(&options),
         Check::Macos => macos::run(),
+        Check::Sqlite(options) => sqlite::run(&options),
         Check::Histories => histories::run(),
         Check::Fix => fix::run(),
         Check::KillLoop(options) => kill_loop::run(&options),

@@ -63,6 +63,9 @@ impl Snapshot {
 
     /// Creates a snapshot of one item: the bytes of `source`, such as a file that no longer
     /// changes. Load it with [`SnapshotReader::stream`].
+    ///
+    /// Nodes cannot tell from one item whether they begin with equal states. So begin with one
+    /// voter and let the others join, or implement [`App::digest`](super::App::digest).
     pub fn stream(mut source: impl io::Read + Send + 'static) -> Snapshot {
         Snapshot::write(move |out| {
             out.stream(|stream| Ok(io::copy(&mut source, stream).map(drop)?))
