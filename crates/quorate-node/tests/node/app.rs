@@ -1,5 +1,6 @@
 //! The typed API, on real sockets and files.
 
+mod databases;
 mod digests;
 mod disk;
 mod download;
@@ -13,6 +14,7 @@ mod metrics;
 mod old_releases;
 mod recovery;
 mod retired;
+mod rules;
 mod scheduler;
 mod spares;
 mod stalls;
