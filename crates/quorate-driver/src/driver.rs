@@ -86,6 +86,7 @@ pub use self::statistics::{Election, RaftStatistics};
 use self::transfers::Transfers;
 use crate::apply::{ApplyQueue, Notice};
 use crate::cold::ColdRead;
+use crate::service::ServiceInput;
 use crate::{LeaderToken, Leadership, Limits, Log, NotAppended, Outcome, Proposals};
 
 /// The time that a node with failed storage stays up to notify peers and clients.
