@@ -24,29 +24,35 @@ type Settings<A> = Box<dyn Fn(Builder<A>) -> Builder<A> + Send + Sync>;
 /// It applies the commands a millisecond apart, and then jumps to each deadline: up to one for each
 /// command and 100 more, within 100 years. If a timer still repeats then, it skips three more days in
 /// doubling steps. After any deadlines, and for any state on disk, it applies the commands again, and
-/// discards those replies. After each step it compares the state with copies:
+/// discards those replies. If no deadline has passed, a command that fails the second time only ends
+/// that repetition. After each step it compares the state with copies:
 ///
 /// | Rule | Test |
 /// |---|---|
 /// | `apply`, `on_deadline` and `digest` are deterministic. | A second copy takes the same steps. |
 /// | A bad command is refused in the reply. | No step may fail or panic. |
 /// | `snapshot` and `digest` work on every state. | They are called before the first command too. |
-/// | A snapshot's view never changes. | It is read only after the next step, or after a load. |
+/// | A snapshot's view never changes. | It is read only after the next step, or after a load. It may then fail, but not have other content. |
 /// | `load` reads all items, and replaces the whole state. | A new and an older copy load each snapshot. The new one takes the next step. |
 /// | `open` returns what `commit` has stored, and `None` only for a state in memory. | Copies are closed and opened again. |
-/// | `apply` sees the changes that are not committed yet. | Copies take many steps in one batch. |
+/// | `apply` sees the changes that are not committed yet. | Copies take many steps in one batch, and are then reopened. |
 /// | So does `next_deadline`. | It must be the same before and after `commit`. |
 /// | Only `commit` stores a change or a load. | Copies are dropped before `commit`, and in the middle of `load`. |
 /// | `on_deadline` handles all that is due. | No deadline may stay due for 3,000 calls. |
 /// | `required_version` is at most `version`. | They are compared for each command. |
 ///
 /// The copies must agree in their next deadline, their replies and their [digest](App::digest).
-/// Without a digest, their snapshot items must have the same bytes, in any order. So a snapshot that
-/// is a database file usually needs a digest.
+/// Without a digest, their snapshot items must have the same bytes, in any order. The bytes of a
+/// database file depend on where the commits fall. So if `load` reads a stream, or a commit alone
+/// changes the snapshot, copies with other batches are compared only by deadlines and replies.
+///
+/// The check interrupts `load` with a truncated snapshot. A `load` that unwraps then prints panics,
+/// which do not fail the check.
 ///
 /// **It cannot test:**
 ///
 /// - that `commit` is atomic in itself, as one transaction or one rename is, or survives a power cut;
+/// - for such a file without a digest, a change that a long batch loses and no reply shows;
 /// - what a kill leaves behind, because a dropped copy runs its destructors;
 /// - a dependence on something that all copies share, such as the machine, the build or the date;
 /// - that `version` rises with a new command or digest, and that `required_version` is high enough;

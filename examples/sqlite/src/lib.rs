@@ -18,6 +18,8 @@ use rusqlite::{Connection, OpenFlags};
 use crate::sql::{Reply, Transaction, Writer};
 
 const INCOMING: &str = "incoming";
+/// Writes wait for the digest, so it reads only about this much of each table.
+const DIGEST_BYTES: usize = 256 << 10;
 
 /// The state machine.
 pub struct Database {
@@ -99,6 +101,7 @@ impl App for Database {
         let incoming = self.dir.join(INCOMING);
         create_empty(&incoming)?;
         io::copy(&mut from.stream()?, &mut File::create(incoming.join("db"))?)?;
+        self.writer().check_seed(&incoming.join("db"))?;
         self.has_incoming = true;
         Ok(())
     }
@@ -112,7 +115,7 @@ impl App for Database {
     }
 
     fn digest(&self) -> Result<Option<u64>> {
-        sql::digest(&self.reader()?).map(Some)
+        sql::digest(&self.reader()?, DIGEST_BYTES).map(|hash| Some(hash.into()))
     }
 }
 

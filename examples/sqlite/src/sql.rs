@@ -16,11 +16,19 @@ pub type Rows = Vec<Vec<String>>;
 pub type Reply = Result<Rows, String>;
 
 /// The functions whose results can depend on the node, its clock or its last restart.
-const LOCAL_FUNCTIONS: &str = "random randomblob changes total_changes last_insert_rowid \
-    current_date current_time current_timestamp date time datetime julianday strftime timediff \
-    unixepoch sqlite_version sqlite_source_id";
-/// Writes wait for the digest, so it reads only about this much of each table.
-const DIGEST_BYTES: usize = 256 << 10;
+///
+/// Their replacements need SQLite's own number of arguments and flag. Otherwise the writer and the
+/// readers would disagree on whether a schema is valid, such as one with an index on `date(a)`.
+const LOCAL_FUNCTIONS: [(&str, i32, FunctionFlags); 5] = [
+    ("date time datetime julianday strftime unixepoch", -1, FunctionFlags::SQLITE_DETERMINISTIC),
+    ("timediff", 2, FunctionFlags::SQLITE_DETERMINISTIC),
+    ("current_date current_time current_timestamp sqlite_version", 0, FunctionFlags::empty()),
+    ("random changes total_changes last_insert_rowid sqlite_source_id", 0, FunctionFlags::empty()),
+    ("randomblob", 1, FunctionFlags::empty()),
+];
+const OWN_TABLES: [&str; 2] = ["raft_progress", "raft_seed"];
+const LIMITS: &str = "a write is already a transaction, and cannot use BEGIN, COMMIT, ROLLBACK, \
+    savepoints, PRAGMA, ATTACH, ANALYZE, temporary or virtual tables, raft_progress or raft_seed";
 
 /// The only connection that writes. A batch is one SQLite transaction, and a command a savepoint.
 pub(crate) struct Writer {
@@ -39,16 +47,36 @@ impl Writer {
         // A deferred foreign key would fail the commit of the whole batch.
         connection.pragma_update(None, "foreign_keys", "OFF")?;
         connection.execute_batch(
-            "CREATE TABLE IF NOT EXISTS raft_progress (key INTEGER PRIMARY KEY, entry BLOB)",
+            "CREATE TABLE IF NOT EXISTS raft_progress (key INTEGER PRIMARY KEY, entry BLOB);
+             CREATE TABLE IF NOT EXISTS raft_seed (hash INTEGER)",
         )?;
+        if !connection.prepare("SELECT 1 FROM raft_progress")?.exists([])? {
+            let seed = digest(&connection, usize::MAX)?;
+            connection.execute("REPLACE INTO raft_seed (rowid, hash) VALUES (1, ?)", [seed])?;
+        }
         // Unlike the authorizer, this also covers the default value of a column.
-        for name in LOCAL_FUNCTIONS.split(' ') {
-            connection.create_scalar_function(name, -1, FunctionFlags::SQLITE_UTF8, move |_| {
-                let reason = format!("{name}() can differ between nodes; pass a parameter");
-                Err::<i64, _>(Error::UserFunctionError(reason.into()))
-            })?;
+        for (names, arguments, flags) in LOCAL_FUNCTIONS {
+            let flags = flags | FunctionFlags::SQLITE_UTF8;
+            for name in names.split(' ') {
+                connection.create_scalar_function(name, arguments, flags, move |_| {
+                    let reason = format!("{name}() can differ between nodes; pass a parameter");
+                    Err::<i64, _>(Error::UserFunctionError(reason.into()))
+                })?;
+            }
         }
         Ok(Writer { connection, batch: Vec::new() })
+    }
+
+    /// Fails if this database began with data, and the incoming one did not begin with the same.
+    pub(crate) fn check_seed(&self, incoming: &Path) -> Result<()> {
+        let own = seed(&self.connection)?;
+        if own == 0 || own == seed(&Connection::open(incoming)?)? {
+            return Ok(());
+        }
+        Err("this database has tables of its own, and its data is unchanged. To replicate them, \
+             start it as the only voter of a new cluster. To join without them, move the \
+             database's directory and the node's directory away, and start the node again"
+            .into())
     }
 
     pub(crate) fn apply(&mut self, transaction: Transaction) -> Result<Reply> {
@@ -73,7 +101,10 @@ impl Writer {
             }
             Err(_) => self.connection.execute_batch("ROLLBACK TO command; RELEASE command")?,
         }
-        Ok(result.map_err(|error| error.to_string()))
+        Ok(result.map_err(|error| match error.sqlite_error_code() {
+            Some(ErrorCode::AuthorizationForStatementDenied) => format!("{error}: {LIMITS}"),
+            _ => error.to_string(),
+        }))
     }
 
     pub(crate) fn commit(&mut self, progress: &[(u64, Option<Vec<u8>>)]) -> Result<()> {
@@ -113,6 +144,11 @@ impl Writer {
     }
 }
 
+/// Returns the hash of all that a database held before it had progress, or 0 if it was empty.
+fn seed(connection: &Connection) -> Result<u32> {
+    Ok(connection.query_row("SELECT hash FROM raft_seed", [], |row| row.get(0))?)
+}
+
 /// Whether every replica gets this error. Any other one, such as a full disk, must stop the node.
 fn is_refusal(error: &Error) -> bool {
     use ErrorCode::*;
@@ -143,7 +179,9 @@ fn authorize(context: AuthContext<'_>) -> Authorization {
         | Delete { table_name }
         | AlterTable { table_name, .. }
         | CreateIndex { table_name, .. }
-        | CreateTrigger { table_name, .. } => table_name.eq_ignore_ascii_case("raft_progress"),
+        | CreateTrigger { table_name, .. } => {
+            OWN_TABLES.iter().any(|own| table_name.eq_ignore_ascii_case(own))
+        }
         _ => false,
     };
     if is_denied { Authorization::Deny } else { Authorization::Allow }
@@ -170,24 +208,28 @@ fn values(row: &rusqlite::Row<'_>) -> Result<Vec<String>, Error> {
     (0..row.as_ref().column_count()).map(|column| row.get_ref(column).map(text)).collect()
 }
 
-/// Hashes the definition and the first rows of each table. The bytes of the file would not do,
+/// Hashes the schema, and about `table_bytes` of each table. The bytes of the file would not do,
 /// because they differ between equal databases.
-pub(crate) fn digest(view: &Connection) -> Result<u64> {
-    let tables = "SELECT name, sql FROM sqlite_schema \
-                  WHERE type = 'table' AND name != 'raft_progress' ORDER BY name";
+pub(crate) fn digest(view: &Connection, table_bytes: usize) -> Result<u32> {
+    let schema = "SELECT type, name, sql FROM sqlite_schema \
+                  WHERE tbl_name NOT IN (?, ?) ORDER BY type, name";
     let mut hash = 0;
-    for table in query(view, tables, &[])? {
-        let name = table[0].replace('"', "\"\"");
+    for object in query(view, schema, &OWN_TABLES.map(String::from))? {
+        hash = crc32c::crc32c_append(hash, object.join("\t").as_bytes());
+        if object[0] != "table" {
+            continue;
+        }
+        let name = object[1].replace('"', "\"\"");
         let mut select = view.prepare(&format!("SELECT * FROM \"{name}\" NOT INDEXED"))?;
         let mut rows = select.query([])?;
-        let mut sample = table.join("\t");
-        while sample.len() < DIGEST_BYTES
+        let mut bytes = 0;
+        while bytes < table_bytes
             && let Some(row) = rows.next()?
         {
-            sample.push('\n');
-            sample.push_str(&values(row)?.join("\t"));
+            let line = values(row)?.join("\t") + "\n";
+            hash = crc32c::crc32c_append(hash, line.as_bytes());
+            bytes += line.len();
         }
-        hash = crc32c::crc32c_append(hash, sample.as_bytes());
     }
-    Ok(hash.into())
+    Ok(hash)
 }

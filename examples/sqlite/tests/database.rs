@@ -1,6 +1,6 @@
 //! The example under `testing::check` and in a cluster, and the usual mistakes with SQLite.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use quorate_node::app::{App, Context, Result, Snapshot, SnapshotReader};
@@ -35,7 +35,10 @@ fn the_example_passes_the_check_and_a_refused_transaction_changes_nothing() {
         "CREATE TABLE temp.t (a)",
         "DROP TABLE raft_progress",
         "SELECT count(*) FROM RAFT_PROGRESS",
+        "DELETE FROM raft_seed",
         "UPDATE c SET n = random()",
+        "CREATE TABLE t (a); CREATE INDEX i ON t (a + random())",
+        "CREATE TABLE t (a); CREATE INDEX i ON t (timediff(a))",
         "CREATE TABLE t (a DEFAULT CURRENT_TIMESTAMP); INSERT INTO t DEFAULT VALUES",
     ];
     let mut commands = vec![transaction(CREATE), transaction(INCREMENT)];
@@ -47,6 +50,113 @@ fn the_example_passes_the_check_and_a_refused_transaction_changes_nothing() {
     for (statement, reply) in refused.iter().zip(&replies[2..]) {
         assert!(reply.is_err(), "{statement}");
     }
+}
+
+/// Opens a database that had these statements run on it before its first start.
+fn seeded(dir: &Path, statements: &str) -> Result<Database> {
+    if !dir.exists() {
+        std::fs::create_dir_all(dir.join("0"))?;
+        Connection::open(dir.join("0/db"))?.execute_batch(statements)?;
+    }
+    Database::new(dir)
+}
+
+#[test]
+fn a_refusal_names_the_limit() {
+    let commands = ["BEGIN", "PRAGMA user_version", "CREATE TEMP TABLE t (a)"].map(transaction);
+    for reply in check(Database::new, commands).unwrap() {
+        let error = reply.unwrap_err();
+        assert!(error.contains("cannot use BEGIN"), "{error}");
+    }
+}
+
+/// The check also loads later snapshots over the seed, as a late first voter does.
+#[test]
+fn a_seed_with_an_index_on_a_date_can_be_altered_and_loaded_over() {
+    let seed = "CREATE TABLE t (a); CREATE INDEX i ON t (date(a)); INSERT INTO t VALUES (1)";
+    let commands = [CREATE, "ALTER TABLE c ADD m"].map(transaction);
+    for reply in check(|dir| seeded(&dir.join("state"), seed), commands).unwrap() {
+        reply.unwrap();
+    }
+}
+
+#[test]
+fn the_digest_covers_the_whole_schema() -> Result<()> {
+    let digest = |statement: &str| {
+        let dir = tempfile::tempdir()?;
+        seeded(&dir.path().join("state"), &format!("{CREATE}; {statement}"))?.digest()
+    };
+    for statement in [
+        "CREATE INDEX i ON c (n)",
+        "CREATE VIEW v AS SELECT 1",
+        "CREATE TRIGGER t AFTER INSERT ON c BEGIN SELECT 1; END",
+    ] {
+        assert_ne!(digest(statement)?, digest("")?, "{statement}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_snapshot_replaces_only_an_empty_database_or_an_equal_seed() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let root = dir.path().to_owned();
+    let open = move |id: i32| {
+        let seeds = [CREATE, CREATE, "", "CREATE TABLE mine AS SELECT 7"];
+        seeded(&root.join(id.to_string()), seeds[id as usize - 1]).unwrap()
+    };
+    let mut cluster = Cluster::start(1, open).await?;
+    let count = cluster.node(1).write(transaction(INCREMENT)).await?.reply?;
+    cluster.node(1).snapshot().await?;
+    for id in [2, 3] {
+        cluster.join().await?;
+        let view = cluster.node(id).read(Database::reader).await??;
+        assert_eq!(query(&view, "SELECT n FROM c", &[])?, count);
+    }
+    // The node can stop before or after the call returns.
+    let error = match cluster.join().await {
+        Ok(id) => {
+            assert!(cluster.node(id).read(|_| ()).await.is_err());
+            cluster.node(id).stopped().await.to_string()
+        }
+        Err(error) => error.to_string(),
+    };
+    assert!(error.contains("has tables of its own"), "{error}");
+    let kept = Connection::open(dir.path().join("4/0/db"))?;
+    assert_eq!(query(&kept, "SELECT * FROM mine", &[])?, [["7"]]);
+    Ok(())
+}
+
+struct WithoutDigest(Database);
+
+impl App for WithoutDigest {
+    type Command = Transaction;
+    type Reply = replicated_sqlite::sql::Reply;
+
+    fn apply(&mut self, at: &Context, command: Transaction) -> Result<Self::Reply> {
+        self.0.apply(at, command)
+    }
+
+    fn snapshot(&self) -> Result<Snapshot> {
+        self.0.snapshot()
+    }
+
+    fn load(&mut self, from: &mut SnapshotReader<'_>) -> Result<()> {
+        self.0.load(from)
+    }
+
+    fn open(&mut self) -> Result<Option<Vec<(u64, Vec<u8>)>>> {
+        self.0.open()
+    }
+
+    fn commit(&mut self, progress: &[(u64, Option<Vec<u8>>)]) -> Result<()> {
+        self.0.commit(progress)
+    }
+}
+
+#[test]
+fn the_example_passes_without_a_digest() {
+    let commands = [CREATE, INCREMENT, INCREMENT].map(transaction);
+    check(|dir| Database::new(dir).map(WithoutDigest), commands).unwrap();
 }
 
 #[tokio::test]

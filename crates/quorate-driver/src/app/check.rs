@@ -58,7 +58,12 @@ pub fn check<A: App>(
         copies.write_all(&commands, ", repeated after the deadlines")?;
     } else if copies.original.resumed.is_some() {
         // A batch must change some row twice, even if no two of the commands do.
-        copies.write_all(&commands, ", repeated")?;
+        let repeated = copies.write_all(&commands, ", repeated");
+        // A program that never repeats a command may stop at one. The steps before it still count.
+        let has_stopped = copies.original.shared.read(|_| ()).is_none();
+        if !has_stopped {
+            repeated?;
+        }
     }
     copies.finish().map(|()| replies)
 }

@@ -98,13 +98,18 @@ impl Origin {
             None if is_replaced => "may differ",
             _ => return Ok(()),
         };
+        let has_digests = self.digest.is_some() && first.digest.is_some();
+        let evidence = if has_digests && self.version == first.version {
+            "the digest differs".to_owned()
+        } else {
+            format!("{} snapshot items here, and {} there", self.items, first.items)
+        };
         Err(format!(
-            "this node's initial state {differs} from the first leader's ({} snapshot items here, \
-             and {} there), and its data is unchanged. To begin with existing data, use \
+            "this node's initial state {differs} from the first leader's ({evidence}), and its \
+             data is unchanged. To begin with existing data, use \
              `Recovery::from_state` on the node that has it. To discard this node's data, move its \
              state and its directory away, call `Replicated::snapshot` on the leader, and let \
-             this node join again",
-            self.items, first.items
+             this node join again"
         )
         .into())
     }

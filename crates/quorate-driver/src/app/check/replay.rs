@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::rule::Rule;
-use super::view::{is_item, read_all, snapshot};
+use super::view::{View, is_item, read_all, snapshot};
 use super::{Step, Stores, WRITER};
 use crate::app::record::{self, PREFIX_LEN};
 use crate::app::state::State;
@@ -69,7 +69,9 @@ fn late_views<A: App>(stores: &mut Stores<'_, A>, steps: &[Step]) -> Result<()> 
     let (mut loading, _) = begin(stores, steps)?;
     let mut delay = VIEW_DELAY;
     for [before, step] in steps.array_windows() {
-        let mut compare = |records: Vec<Bytes>, change: &str| {
+        let mut compare = |records: Option<Vec<Bytes>>, change: &str| {
+            // A view may fail, because the node then discards the snapshot and tries again.
+            let Some(records) = records else { return Ok(()) };
             let name = format!("a copy from a snapshot that was read after {change}");
             let (mut copy, _) = stores.create()?;
             before.load(&mut copy, &records)?;
@@ -87,7 +89,7 @@ fn late_views<A: App>(stores: &mut Stores<'_, A>, steps: &[Step]) -> Result<()> 
     Ok(())
 }
 
-/// Takes a snapshot, changes the state, and then reads the snapshot.
+/// Takes a snapshot, changes the state, and then reads the snapshot. Returns `None` if that fails.
 ///
 /// A sound view can hold a lock for which the change waits, so another thread reads it after `delay`
 /// at the latest. The delay then halves, which bounds the sum of all such waits.
@@ -95,7 +97,7 @@ fn read_after<A: App>(
     copy: &mut State<A>,
     delay: &mut Duration,
     change: impl FnOnce(&mut State<A>) -> Result<()>,
-) -> Result<Vec<Bytes>> {
+) -> Result<Option<Vec<Bytes>>> {
     let records = copy.snapshot();
     thread::scope(|scope| {
         let (changing, ended) = mpsc::channel::<()>();
@@ -103,22 +105,24 @@ fn read_after<A: App>(
             if ended.recv_timeout(*delay) == Err(RecvTimeoutError::Timeout) {
                 *delay /= 2;
             }
-            read_all(records)
+            read_all(records).ok()
         });
         let changed = change(copy);
         drop(changing);
-        changed.and(reader.join().map_err(|_| "the snapshot panicked")?)
+        changed.and(reader.join().map_err(|_| "the snapshot panicked".into()))
     })
 }
 
 /// Applies the first steps with one commit. A later step can hide a lost change, so the number varies.
 fn long_batches<A: App>(stores: &mut Stores<'_, A>, steps: &[Step]) -> Result<()> {
     let name = "a copy that has applied all steps so far in one batch";
+    let is_file = is_snapshot_a_file(stores, steps)?;
+    let compare = if is_file { View::compare_without_items } else { View::compare };
     for (index, last) in steps.iter().enumerate() {
         if index > ALL_LENGTHS && !index.is_power_of_two() && index + 1 < steps.len() {
             continue;
         }
-        let (mut copy, _) = stores.create()?;
+        let (mut copy, store) = stores.create()?;
         for step in &steps[..=index] {
             step.check(Rule::SeesItsBatch, || {
                 step.apply_uncommitted(&mut copy)?;
@@ -130,10 +134,42 @@ fn long_batches<A: App>(stores: &mut Stores<'_, A>, steps: &[Step]) -> Result<()
         }
         last.check(Rule::SeesItsBatch, || {
             copy.skip(last.end)?;
-            last.view.compare(&copy, name)
+            compare(&last.view, &copy, name)
         })?;
+        let name = "a copy that was reopened after a batch of several steps";
+        let mut copy = last.check(Rule::CompleteOpen, || {
+            let committed = View::of(&copy)?;
+            drop(copy);
+            let copy = stores.open(store)?;
+            committed.compare(&copy, name).map(|()| copy)
+        })?;
+        // Only later replies can show what the batch has left in a file.
+        if is_file {
+            for step in &steps[index + 1..] {
+                step.check(Rule::CompleteOpen, || {
+                    step.apply(&mut copy)?;
+                    compare(&step.view, &copy, name)
+                })?;
+            }
+        }
     }
     Ok(())
+}
+
+/// Whether there is no digest, and the snapshot has a stream or changes with a commit alone. Its
+/// bytes can then depend on where the batches end.
+fn is_snapshot_a_file<A: App>(stores: &mut Stores<'_, A>, steps: &[Step]) -> Result<bool> {
+    if steps.iter().all(|step| step.view.digest.is_some()) {
+        return Ok(false);
+    }
+    let (mut copy, _) = stores.create()?;
+    steps.iter().try_for_each(|step| step.apply(&mut copy))?;
+    let before = View::of(&copy)?;
+    let mut end = copy.position;
+    end.offset.0 += 1;
+    copy.skip(end)?;
+    let records = snapshot(&copy)?;
+    Ok(View::of(&copy)?.items != before.items || load_and_crash(copy, records)?)
 }
 
 /// Restarts a copy between each step and its commit, and applies the step again.
@@ -164,7 +200,8 @@ fn interrupted_loads<A: App>(stores: &mut Stores<'_, A>, steps: &[Step]) -> Resu
         let records = snapshot(&source)?;
         copy = step.check(Rule::AtomicLoad, || {
             for received in [truncated(&records), records.clone()] {
-                load_and_crash(copy, received);
+                // A truncated snapshot fails. Only what the attempt leaves on disk matters.
+                drop(load_and_crash(copy, received));
                 copy = stores.open(store)?;
                 // The state must match its progress, which a whole database file can bring along.
                 // Without any progress it claims nothing, and the node loads the snapshot again.
@@ -182,14 +219,14 @@ fn interrupted_loads<A: App>(stores: &mut Stores<'_, A>, steps: &[Step]) -> Resu
     Ok(())
 }
 
-fn load_and_crash<A: App>(mut copy: State<A>, records: Vec<Bytes>) {
+/// Returns whether `load` has read a stream.
+fn load_and_crash<A: App>(mut copy: State<A>, records: Vec<Bytes>) -> Result<bool, String> {
     let mut records = records.into_iter();
-    // A truncated snapshot fails. Only what the attempt leaves on disk matters.
-    drop(copy.shared.clone().change(|app| {
+    copy.shared.clone().change(|app| {
         let (_, mut reader) =
             SnapshotReader::open(&mut records, &mut copy.sessions, &mut copy.header)?;
-        app.load(&mut reader)
-    }));
+        app.load(&mut reader).map(|()| reader.has_streamed)
+    })
 }
 
 /// Returns a snapshot that ends in the middle of its last item.

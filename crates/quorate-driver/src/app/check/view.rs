@@ -30,10 +30,10 @@ pub(super) fn is_item(record: &Bytes) -> bool {
 /// All that the library can see of a state.
 pub(super) struct View {
     deadline: Option<Duration>,
-    digest: Option<u64>,
+    pub(super) digest: Option<u64>,
     /// The number of records in a snapshot, and their hash in sorted order. Equal states can differ
     /// in them, so a digest replaces them.
-    items: (usize, u64),
+    pub(super) items: (usize, u64),
     sessions: Vec<Bytes>,
 }
 
@@ -55,7 +55,14 @@ impl View {
     }
 
     pub(super) fn compare<A: App>(&self, copy: &State<A>, name: &str) -> Result<()> {
-        let found = View::of(copy)?;
+        self.compare_view(&View::of(copy)?, name)
+    }
+
+    pub(super) fn compare_without_items<A: App>(&self, copy: &State<A>, name: &str) -> Result<()> {
+        self.compare_view(&View { items: self.items, ..View::of(copy)? }, name)
+    }
+
+    fn compare_view(&self, found: &View, name: &str) -> Result<()> {
         let difference = if found.deadline != self.deadline {
             format!("has the deadline {:?} instead of {:?}", found.deadline, self.deadline)
         } else if found.digest != self.digest {

@@ -20,11 +20,19 @@ pub struct SnapshotReader<'a> {
     /// Whether that record continues an item that a stream has begun.
     is_inside_item: bool,
     mode: Mode,
+    /// For the check: whether an item was read as a stream.
+    pub(in crate::app) has_streamed: bool,
 }
 
 impl<'a> SnapshotReader<'a> {
     pub(super) fn new(records: &'a mut dyn Iterator<Item = Bytes>) -> SnapshotReader<'a> {
-        SnapshotReader { next: records.next(), records, is_inside_item: false, mode: Mode::Exact }
+        SnapshotReader {
+            next: records.next(),
+            records,
+            is_inside_item: false,
+            mode: Mode::Exact,
+            has_streamed: false,
+        }
     }
 
     /// Replaces the sessions and the header, and returns the level and a reader of the items.
@@ -79,6 +87,7 @@ impl<'a> SnapshotReader<'a> {
         if !self.has_next()? {
             return Err(NO_ITEM.into());
         }
+        self.has_streamed = true;
         Ok(Stream { part: self.take_part()?, reader: self })
     }
 

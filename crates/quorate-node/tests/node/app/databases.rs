@@ -104,6 +104,19 @@ async fn a_blocked_initial_view_lets_writes_pass_and_a_database_with_rows_still_
 }
 
 #[tokio::test]
+async fn a_database_with_another_digest_stops_and_names_the_digest() {
+    let dir = formatted("one");
+    let start =
+        |app| settings(Replicated::builder(dir.path())).start(OneItem { has_digest: true, ..app });
+    let node = start(OneItem::default()).await.unwrap();
+    node.write(1).await.unwrap();
+    node.shutdown().await.unwrap();
+    let node = start(OneItem::on(&database(5))).await.unwrap();
+    let stopped = tokio::time::timeout(LONG, node.stopped()).await.unwrap().to_string();
+    assert!(stopped.contains("(the digest differs)"), "{stopped}");
+}
+
+#[tokio::test]
 async fn a_joining_database_in_doubt_warns_until_a_snapshot_or_a_digest_decides() {
     for is_decided_by_digest in [false, true] {
         let has_digest = Arc::new(Mutex::new(false));

@@ -21,6 +21,10 @@ enum Variant {
     ViewBlocksWrites,
     UsesTimestamps,
     LoadClearsProgressFirst,
+    ViewFailsAfterLoad,
+    StreamCountsBatches,
+    CommitStoresFirstChange,
+    FileLosesChanges,
     ViewIsLazy,
     LoadDeletesTheView,
     ApplyStores,
@@ -39,6 +43,8 @@ enum Variant {
 const RESET: u64 = 0;
 /// The command that requires version 1.
 const NEWER: u64 = 99;
+/// Its multiples stand for bytes of the file that are not part of the state.
+const BATCH: u64 = 1 << 56;
 
 type Progress = BTreeMap<u64, Vec<u8>>;
 
@@ -49,6 +55,8 @@ struct Counter {
     file: PathBuf,
     count: u64,
     progress: Progress,
+    /// The count after the first command of the open batch.
+    first_change: Option<u64>,
     /// Closes when the latest view has been read.
     view: Mutex<Option<mpsc::Receiver<()>>>,
 }
@@ -59,10 +67,10 @@ fn stored(file: &std::path::Path) -> Result<(u64, Progress)> {
 
 impl App for Counter {
     type Command = u64;
-    /// Without a reply, only the state can show a mistake.
-    type Reply = ();
+    /// Most variants reply `None`, so that only the state can show their mistake.
+    type Reply = Option<u64>;
 
-    fn apply(&mut self, at: &Context, amount: u64) -> Result<()> {
+    fn apply(&mut self, at: &Context, amount: u64) -> Result<Option<u64>> {
         match self.variant {
             ApplyReadsCommitted => self.count = stored(&self.file)?.0,
             ApplyIsRandom => self.count += RandomState::new().hash_one(0) >> 8,
@@ -72,14 +80,22 @@ impl App for Counter {
             _ => {}
         }
         self.count = if amount == RESET { 0 } else { self.count + amount };
+        self.first_change.get_or_insert(self.count);
         if self.variant == ApplyStores {
             self.commit(&[])?;
         }
-        Ok(())
+        Ok((self.variant == FileLosesChanges).then_some(self.count))
     }
 
     fn snapshot(&self) -> Result<Snapshot> {
         assert!(self.variant != EmptySnapshotPanics || self.count > 0, "no rows");
+        if matches!(self.variant, ApplyReadsCommitted | CommitStoresFirstChange) {
+            // In a file, only a digest or a reply would show these mistakes.
+            return Ok(Snapshot::new([self.count]));
+        }
+        if self.variant == StreamCountsBatches {
+            return Ok(Snapshot::new([(self.count, Progress::new())]));
+        }
         let mut source = self.file.clone();
         if self.variant != ViewIsLazy {
             // Like many applications, it has only one checkpoint at a time.
@@ -96,8 +112,13 @@ impl App for Counter {
 
     fn load(&mut self, from: &mut SnapshotReader<'_>) -> Result<()> {
         match self.variant {
+            ApplyReadsCommitted | CommitStoresFirstChange => {
+                self.count = from.read()?;
+                return Ok(());
+            }
             LoadReadsNothing => return Ok(()),
             LoadDeletesTheView => fs::write(self.file.with_extension("checkpoint"), [])?,
+            ViewFailsAfterLoad => drop(fs::remove_file(self.file.with_extension("checkpoint"))),
             LoadClearsProgressFirst => self.progress.clear(),
             LoadOverwritesTheFile => {
                 std::io::copy(&mut from.stream()?, &mut fs::File::create(&self.file)?)?;
@@ -127,7 +148,14 @@ impl App for Counter {
             };
         }
         let mut bytes = Vec::new();
-        (self.count, self.progress.clone()).encode(&mut bytes)?;
+        let first_change = self.first_change.take();
+        match (self.variant, first_change) {
+            (StreamCountsBatches, Some(_)) => self.count += BATCH,
+            (FileLosesChanges, Some(first)) => self.count = first,
+            _ => {}
+        }
+        let partial = first_change.filter(|_| self.variant == CommitStoresFirstChange);
+        (partial.unwrap_or(self.count), self.progress.clone()).encode(&mut bytes)?;
         Ok(fs::write(&self.file, bytes)?)
     }
 
@@ -139,7 +167,7 @@ impl App for Counter {
         if self.variant == DigestIsRandom {
             return Ok(Some(RandomState::new().hash_one(self.count)));
         }
-        Ok(self.has_digest.then_some(self.count))
+        Ok(self.has_digest.then_some(self.count % BATCH))
     }
 
     fn next_deadline(&self) -> Option<Duration> {
@@ -149,7 +177,7 @@ impl App for Counter {
 }
 
 /// Runs the check without and with a digest.
-fn run(variant: Variant, commands: &[u64]) -> impl Iterator<Item = Result<Vec<()>>> {
+fn run(variant: Variant, commands: &[u64]) -> impl Iterator<Item = Result<Vec<Option<u64>>>> {
     [false, true].into_iter().map(move |has_digest| {
         let new = |file| Counter { variant, has_digest, file, ..Counter::default() };
         check(|dir| Ok(new(dir.join("count"))), commands.iter().copied())
@@ -158,7 +186,9 @@ fn run(variant: Variant, commands: &[u64]) -> impl Iterator<Item = Result<Vec<()
 
 #[test]
 fn sound_databases_pass() {
-    for variant in [Sound, UsesTimestamps, LoadClearsProgressFirst] {
+    for variant in
+        [Sound, UsesTimestamps, LoadClearsProgressFirst, ViewFailsAfterLoad, StreamCountsBatches]
+    {
         for commands in [&[][..], &[1, 2, RESET]] {
             for result in run(variant, commands) {
                 assert_eq!(result.unwrap().len(), commands.len(), "{variant:?}");
@@ -169,7 +199,20 @@ fn sound_databases_pass() {
 
 #[test]
 fn a_view_may_hold_a_lock_for_which_writes_wait() {
-    assert_eq!(run(ViewBlocksWrites, &[1]).next().unwrap().unwrap(), [()]);
+    assert_eq!(run(ViewBlocksWrites, &[1]).next().unwrap().unwrap(), [None]);
+}
+
+#[test]
+fn a_command_may_fail_when_the_check_repeats_it() {
+    for result in run(RefusesWithAnError, &[1]) {
+        assert_eq!(result.unwrap(), [None]);
+    }
+}
+
+#[test]
+fn without_a_digest_a_later_reply_shows_what_a_file_has_lost() {
+    let error = run(FileLosesChanges, &[1, 2]).next().unwrap().unwrap_err().to_string();
+    assert!(error.contains("after a batch of several steps gives another reply"), "{error}");
 }
 
 #[test]
@@ -185,7 +228,8 @@ fn each_mistake_fails_with_its_rule() {
         (LoadReadsNothing, &[1], "`load` replaces the whole state"),
         (ApplyIsRandom, &[1], "the state, its digest and the replies depend only"),
         (DigestIsRandom, &[1], "the state, its digest and the replies depend only"),
-        (RefusesWithAnError, &[1], "`apply`, `on_deadline` and `commit` fail only"),
+        (CommitStoresFirstChange, &[1], "a state on disk is the same after a restart"),
+        (RefusesWithAnError, &[1, 2], "`apply`, `on_deadline` and `commit` fail only"),
         (EmptySnapshotPanics, &[1], "`snapshot` and `digest` work on every state"),
         (DeadlineReadsCommitted, &[1], "`next_deadline` includes the changes"),
         (Sound, &[NEWER], "`required_version` is at most `version`"),
