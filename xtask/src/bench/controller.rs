@@ -155,7 +155,7 @@ fn compare_with_baseline(report: &mut Report, rounds: u32) {
     for figure in [CREATE, RESIDENT, PEAK, FENCE, WAIT, RESTART, FAILOVER, RATE, CPU] {
         let series = |system: System| report.series(TABLE, &[NAMES[system as usize]], figure);
         let values = ratios(&series(System::Quorate), &series(System::Baseline));
-        for (round, ratio) in (1..=rounds).zip(values) {
+        for (round, ratio) in (1..=rounds).zip(values).filter(|(_, ratio)| ratio.is_finite()) {
             let sample = Sample::default().label("Figure", figure).with("Ratio", ratio);
             report.add("Quorate / baseline", round, sample);
         }

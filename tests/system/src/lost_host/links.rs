@@ -25,7 +25,8 @@ pub(super) fn drop_incoming(node: u8, packets: &str) -> Result<()> {
 pub(super) fn isolate(node: u8) -> Result<()> {
     let rules = format!(
         "{FAULTS} add rule faults input counter drop; \
-         add chain faults output {{ type filter hook output priority 0; policy drop; }}"
+         add chain faults output {{ type filter hook output priority 0; }}; \
+         add rule faults output counter drop"
     );
     stdout_of(network::command(node).args(["nft", &rules])).map(drop)
 }
