@@ -10,7 +10,7 @@ use crate::io::SnapshotWrite;
 /// The number of consecutive connection resets that are retried without backoff.
 const MAX_RECONNECTS: u32 = 2;
 
-/// What the probes of the leader's host have shown since the leader last responded (ADR 24).
+/// The result of the probes of the leader's host since the leader last responded (ADR 24).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum HostHint {
     /// Nothing, or a refused connection or the fetch timeout has made it irrelevant.
