@@ -90,7 +90,12 @@ async fn cluster(snapshot_bytes: u64) -> (Cluster<Count>, impl Fn(i32) -> Gate) 
     let of_node = gate.clone();
     let settings = move |it: Builder<Count>| it.timeout(LONG).snapshot_bytes(snapshot_bytes);
     let cluster = Cluster::start_with(3, move |id| Count(0, of_node(id)), settings);
-    (cluster.await.unwrap(), gate)
+    let cluster = cluster.await.unwrap();
+    // A late voter loads the first snapshot, which makes the outcome of its writes in flight unknown.
+    for id in 1..=3 {
+        cluster.node(id).read(|_| ()).await.unwrap();
+    }
+    (cluster, gate)
 }
 
 async fn add(node: &Replicated<Count>) -> u64 {
