@@ -226,7 +226,8 @@ impl Bench<'_> {
     }
 
     fn start(&self, system: System, dir: &Path, controllers: usize) -> Result<Load> {
-        let spec = match self.release.as_ref().filter(|_| system.is_java()) {
+        let release = if system.is_java() { self.release.as_ref() } else { None };
+        let spec = match release {
             None => quorate(),
             Some(release) => {
                 let linger = if system == System::Java { 25 } else { 0 };

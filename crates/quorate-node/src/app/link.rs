@@ -80,7 +80,10 @@ impl<R> Link<R> {
         });
         let outcome = outcome.await;
         self.deliver();
-        outcome.ok().filter(|_| !self.refuses_clients()).unwrap_or(Err(WriteError::Unknown))
+        if self.refuses_clients() {
+            return Err(WriteError::Unknown);
+        }
+        outcome.unwrap_or(Err(WriteError::Unknown))
     }
 
     /// Records the nodes that outnumber this one with another digest.
