@@ -1,4 +1,6 @@
 //! A voter that is slow or keeps crashing is replaced. `world/spares.rs` checks that.
+//!
+//! No voter may be replaced if all followers are slow.
 
 use super::*;
 use crate::pool::Pool;

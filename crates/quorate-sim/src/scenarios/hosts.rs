@@ -1,4 +1,10 @@
 //! True and false hints that the leader's host is lost (ADR 24).
+//!
+//! `host-hints` adds such hints to the faults of `reads`. In `lost-host`, followers that lose a
+//! paused leader in turn must keep that leader, and a lost host must be replaced within 0.5 s.
+//!
+//! No other scenario has these hints. TCP is not modelled, and the recorded core scripts do not
+//! replay.
 
 use quorate_core::reasons;
 

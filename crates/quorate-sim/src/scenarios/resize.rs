@@ -2,6 +2,14 @@
 //!
 //! Without the rules of `docs/protocol/membership.md`, one previous voter helps the added voters to
 //! elect a second leader, and a former leader refuses to truncate its uncommitted records.
+//!
+//! The scenario separates the added voters and one previous voter from the rest, restarts them
+//! beside a voter that missed an election, and restarts a former leader with uncommitted records.
+//! Half of the rolling edits kill the leader at each step.
+//!
+//! The operator avoids the unsafe sequences of `docs/operating/voters.md`: removed voters stop
+//! first, and once a node has led under the list of five, a candidate with the list of three is
+//! killed and gets the new list.
 
 use super::*;
 use crate::procedure::Procedure;

@@ -1,5 +1,7 @@
 //! A quorum is recovered, and voters from before return. The `separation` checker keeps them apart
 //! from it. In the quiet phase each of them must have retired, and none may lead.
+//!
+//! The disks are sound, and each of the two histories has its own checkers.
 
 use super::*;
 use crate::procedure::Procedure;

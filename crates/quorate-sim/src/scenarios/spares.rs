@@ -1,4 +1,8 @@
 //! Leaders replace dead voters from a pool. `world/spares.rs` checks their decisions.
+//!
+//! The faults are flapping nodes, one-way links, deaths in the middle of a swap, differing
+//! policies, an operator's changes, and at most one lost disk. Restarts or a rollout alone must
+//! change no voter. In the end the voters must match the count and the zones, and stay unchanged.
 
 use super::*;
 use crate::pool::Pool;

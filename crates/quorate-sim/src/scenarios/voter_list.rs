@@ -1,5 +1,12 @@
 //! The operator edits a static voter list, by the documented procedure or in one unsafe step. The
 //! previous voters keep what they have committed, and the quorum works in the end.
+//!
+//! The edits change one voter at a time, go from three voters to five, or go from one to three,
+//! which includes a fork and the documented way back. The two larger edits stop all nodes first,
+//! and assume pre-votes and sound disks. Half of the rolling edits kill the leader at each step.
+//!
+//! Neither this scenario nor the explorer's bounds include the two gaps that
+//! `docs/protocol/membership.md` describes for an edited list.
 
 use super::*;
 use crate::procedure::Procedure;

@@ -1,6 +1,13 @@
 //! The founder of a dynamic quorum loses its disk, is formatted standalone again, and leads a
 //! second history. The other voters must keep their logs and commit again, whatever its epoch and
 //! log end are, and however the nodes start and restart.
+//!
+//! The intact voters must never halt, and the founder must never lead after it has taken an epoch
+//! from them.
+//!
+//! Three limits of `docs/reference/limits.md` are excluded: the voters have known their voter set
+//! for a second, the founder has a record, and a Fetch is dropped if its sender has no batch to
+//! compare and the other log would continue the sender's.
 
 use super::*;
 use crate::procedure::Procedure;
