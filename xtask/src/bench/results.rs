@@ -12,7 +12,7 @@ use crate::binary;
 use crate::step::{root, step, succeed, target};
 
 /// The page must stay short enough to read as a whole.
-const MAX_BYTES: usize = 24_500;
+const MAX_BYTES: usize = 32_000;
 
 const END: &str = "<!-- end -->\n";
 

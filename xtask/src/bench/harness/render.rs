@@ -89,13 +89,20 @@ pub(super) fn markdown(report: &Report) -> String {
     text
 }
 
-/// Renders a section of `bench/RESULTS.md`. Targets are development goals, so it has none.
+/// Renders a section of `bench/RESULTS.md`. Of the targets, it lists the missed ones.
 pub(super) fn section(report: &Report, section: &Section) -> String {
     let mut text = tables(report, section);
     if section.has_ratios && !report.targets.is_empty() {
         let mut rows = vec![["Figure", "Ratio"].map(str::to_owned).to_vec()];
         rows.extend(report.targets.iter().map(|it| vec![it.name.clone(), measured(it)]));
         text += &grid("Ratios", 1, &rows);
+    }
+    let mut missed = vec![["Figure", "Target", "Measured"].map(str::to_owned).to_vec()];
+    for target in report.targets.iter().filter(|target| !target.met) {
+        missed.push(vec![target.name.clone(), target.bound.to_string(), measured(target)]);
+    }
+    if missed.len() > 1 {
+        text += &grid("Missed targets", 2, &missed);
     }
     text.extend(report.plots.iter().map(|it| format!("![{0}](plots/{0}.svg)\n\n", it.name())));
     text
@@ -144,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_section_has_only_its_figures_and_no_targets() {
+    fn a_section_has_only_its_figures_and_its_missed_targets() {
         let args = ["bench", "a", "--record", "--json", "file", "--rounds", "2"].map(str::to_owned);
         let command = crate::bench::harness::command(args.into_iter());
         let conditions = vec!["Linux".to_owned(), "Quorate".to_owned()];
@@ -154,7 +161,7 @@ mod tests {
             report.add("Failures", round, sample.clone());
             report.add("T", round, sample.with("ms", value).with("MiB", value));
         }
-        report.targets.push(Target::new("a / b", Bound::AtMost(2.0), [3.0]));
+        report.targets.push(Target::new("a / b", Bound::AtMost(4.0), [3.0]));
         let mut shown = WHOLE;
         (shown.omitted, shown.medians) = (&["Failed"], &["MiB"]);
         let expected = "`cargo xtask bench a --rounds 2`\n\nLinux. Quorate.\n\n### T\n\n\
@@ -162,5 +169,11 @@ mod tests {
         assert_eq!(section(&report, &shown), expected);
         shown.has_ratios = true;
         assert!(section(&report, &shown).ends_with("|---|--:|\n| a / b | 3 |\n\n"));
+
+        report.targets.push(Target::new("slow", Bound::AtMost(2.0), [3.0]));
+        report.targets.push(Target::new("absent", Bound::AtLeast(1.0), []));
+        let missed = "### Missed targets\n\n| Figure | Target | Measured |\n|---|---|--:|\n\
+            | slow | at most 2 | 3 |\n| absent | at least 1 | not measured |\n\n";
+        assert!(section(&report, &shown).ends_with(missed));
     }
 }
