@@ -1,5 +1,5 @@
 //! Derives the first line of each code's section in the manual from the table of kinds, and checks
-//! the alert rules against that table.
+//! the procedures and the alert rules against that table.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,6 +10,7 @@ use quorate_core::alarms::kinds::{Alert, List, Page, Severity};
 use super::FindingKind;
 
 const MANUAL: &str = "docs/operating/troubleshooting.md";
+const ALERTS: &str = "docs/operating/alerts.md";
 const RULES: &str = "packaging/monitoring/alerts.yml";
 
 /// The rules that no kind names, each with the reason why `doctor` has no finding for it.
@@ -23,6 +24,22 @@ const WITHOUT_FINDING: [(&str, &str); 9] = [
     ("QuorateSlowDisk", "it needs the latencies of ten minutes"),
     ("QuorateDamagedData", "the node repairs itself, and doctor has an Info line"),
     ("QuorateUncleanElection", "it is an event, which no command could clear"),
+];
+
+/// The parts of a procedure, in order. The code block belongs to the first command.
+const PROCEDURE: [&str; 5] =
+    ["\n**Impact:**", "\n**First command:**", "\n```sh\n", "\n**Cure:**", "\n**Confirm:**"];
+
+/// The warnings that need no full procedure, each with the reason why it can neither stop writes
+/// nor lose data.
+const WITHOUT_PROCEDURE: [(&str, &str); 7] = [
+    ("invalid-config", "it matters only before an upgrade"),
+    ("missing-pool-member", "the node is no voter"),
+    ("no-fit-spare", "the voters tolerate as many failures as without a pool"),
+    ("not-examined", "it concerns the command's own connections"),
+    ("removed-voter", "the node is no voter"),
+    ("stale-registration", "it only prevents an upgrade"),
+    ("weak-security", "the node refuses too little, never too much"),
 ];
 
 fn in_repository(path: &str) -> PathBuf {
@@ -74,6 +91,52 @@ fn each_code_has_a_section_whose_first_line_is_current() {
         fs::write(&path, updated).unwrap();
     } else {
         assert!(page == updated, "run UPDATE=1 cargo test -p quorate-admin reference");
+    }
+}
+
+/// Returns the text between a third-level heading and the next heading.
+fn section<'a>(page: &'a str, title: &str) -> &'a str {
+    let (_, rest) = page.split_once(&format!("\n### {title}\n")).expect(title);
+    let end = ["\n## ", "\n### "].into_iter().filter_map(|heading| rest.find(heading)).min();
+    &rest[..end.unwrap_or(rest.len())]
+}
+
+fn assert_has_procedure(name: &str, mut text: &str) {
+    for part in PROCEDURE {
+        let Some((_, rest)) = text.split_once(part) else {
+            panic!("the section of {name} lacks {part:?}, or has it out of order");
+        };
+        text = rest;
+    }
+}
+
+#[test]
+fn each_code_that_can_stop_writes_or_lose_data_has_a_procedure() {
+    let page = fs::read_to_string(in_repository(MANUAL)).unwrap();
+    for (code, _) in WITHOUT_PROCEDURE {
+        let severity = FindingKind::from_code(code).properties().severity;
+        assert_eq!(severity, Severity::Warning, "{code} is not a known warning");
+    }
+    for code in kinds().map(FindingKind::code) {
+        if WITHOUT_PROCEDURE.iter().all(|(exempt, _)| *exempt != code) {
+            assert_has_procedure(code, section(&page, &format!("`{code}`")));
+        }
+    }
+}
+
+#[test]
+fn the_index_and_the_alerts_lead_to_each_procedure() {
+    let page = fs::read_to_string(in_repository(MANUAL)).unwrap();
+    let alerts = fs::read_to_string(in_repository(ALERTS)).unwrap();
+    let (_, rest) = page.split_once("\n## Alarms and warnings\n").unwrap();
+    let (index, _) = rest.split_once("\n## ").unwrap();
+    for kind in kinds() {
+        let code = kind.code();
+        assert!(index.contains(&format!("(#{code})")), "the index lacks {code}");
+        if let Alert::Rule(name) = kind.properties().alert {
+            let link = format!("(troubleshooting.md#{code})");
+            assert!(section(&alerts, name).contains(&link), "{name} does not link to {code}");
+        }
     }
 }
 
