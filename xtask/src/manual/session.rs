@@ -31,9 +31,9 @@ const KAFKA_SCRIPTS: [(&str, &str); 5] = [
     ("kafka-console-consumer.sh", "org.apache.kafka.tools.consumer.ConsoleConsumer"),
 ];
 
-/// Sets up the session. `quorate dev` runs in the background, in place of a second terminal. The
-/// test command is not run a second time: it must be the one that CI runs. `cargo install` reuses
-/// the build of `cargo run`; `dist --cargo` checks an optimized installation.
+/// Sets up the session. `quorate dev` gets a terminal, or with brokers runs in the background and
+/// gets the README's keys. The test command is not run a second time: it must be the one that CI
+/// runs. `cargo install` reuses the build of `cargo run`; `dist --cargo` checks an optimized one.
 const PRELUDE: &str = r#"
 set -euo pipefail
 trap 'echo "failed: $BASH_COMMAND" >&2' ERR
@@ -44,18 +44,27 @@ cd "$CHECKOUT"
 
 start_dev() {
     out=$(mktemp -p "$SESSION")
-    await() { until grep -qs "$1" "$out"; do kill -0 $!; sleep 0.1; done; }
+    # Prints the output, with a line for each row that a terminal would show.
+    rows() { sed 's/\x1b\[[0-9;?]*[a-zA-Z]/\n/g' "$out"; }
+    await() { until grep -q "$1" < <(rows); do kill -0 $!; sleep 0.2; done; }
     mkfifo "$out.keys"
-    "$@" <> "$out.keys" > "$out" &
-    await '^leader '
     if [[ $* == *--brokers* ]]; then
+        "$@" <> "$out.keys" > "$out" &
         await '^ready '
         BROKERS=$(sed -n 's/^ready .*=//p' "$out")
         echo kill > "$out.keys"
         await 'fenced after'
+        printf 'start\nadd\n' > "$out.keys"
+        await ' brokers=4 '
+        "${@:1:$#-3}" broker can-stop 12 --wait --bootstrap-server "$BROKERS" >&2
+    else
+        SHELL=$BASH script --quiet --flush --command "${*@Q}" /dev/null <> "$out.keys" > "$out" &
+        for node in 1 2 3; do await "^$node .* \(leader\|follower\) [0-9 ]*$"; done
+        echo q > "$out.keys"
+        wait $!
     fi
-    disown
-    cat "$out"
+    disown -a
+    rows
 }
 
 cargo() {
@@ -147,10 +156,12 @@ fn check_output(blocks: &[Block], dir: &Path) -> Result<()> {
 }
 
 /// Masks what differs between runs in a field of `quorum describe`: ids, and all numbers but the
-/// count of tolerated failures. The numbers in the timed lines of `dev` differ too.
+/// count of tolerated failures. The lines of `dev` and of a preview are compared by their words.
 fn shape(line: &str) -> String {
-    if line.starts_with("leader node=") || line.contains(": fenced after ") {
-        return line.replace(|c: char| c.is_ascii_digit(), "");
+    let marks = [" leads epoch ", " fenced after ", " to copy: ", "WritesAsLeader"];
+    let is_row = line.starts_with(|c: char| c.is_ascii_digit()) && line.contains("   ");
+    if is_row || marks.iter().any(|mark| line.contains(mark)) {
+        return words(line);
     }
     let is_field =
         line.split_once(":  ").is_some_and(|(name, _)| name.chars().all(char::is_alphabetic));
@@ -164,6 +175,17 @@ fn shape(line: &str) -> String {
         if varies { part.replacen(word, "*", 1) } else { part.to_owned() }
     });
     parts.collect()
+}
+
+/// Masks the numbers with their units, the roles and the widths of the columns.
+fn words(line: &str) -> String {
+    let masked = line.split_whitespace().map(|word| match word.trim_end_matches("/s") {
+        "bytes" | "KiB" | "MiB" => "UNIT",
+        "leader" | "follower" => "ROLE",
+        number if number.trim_matches(['<', ':']).parse::<f64>().is_ok() => "NUMBER",
+        _ => word,
+    });
+    masked.collect::<Vec<_>>().join(" ")
 }
 
 fn write_kafka_scripts(kafka: &Release, bin: &Path) -> Result<()> {
@@ -211,11 +233,18 @@ mod tests {
     }
 
     #[test]
+    fn the_rows_of_a_table_may_differ_in_numbers_roles_and_widths() {
+        let page = "```sh\necho '1   leader 9 KiB/s'\n```\n```text\n2    follower 0.5 bytes/s\n```";
+        run_page(page).expect("the same shape");
+    }
+
+    #[test]
     fn no_block_or_failure_is_skipped() {
         for page in [
             "No commands.",
             "```rust,ignore\nnot_in_the_guide();\n```",
-            "```sh\necho leader node=1\n```\n```text\nleader node=1 epoch=1\n```",
+            "```sh\necho node 1 leads epoch 1\n```\n```text\nnode 1 leads epoch 1 (more)\n```",
+            "```sh\necho '1   held'\n```\n```text\n1   active\n```",
             "    true",
             "```console\ntrue\n```",
             "```sh\nfalse | cat\ntrue\n```",
