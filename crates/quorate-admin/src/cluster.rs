@@ -136,6 +136,27 @@ impl ClusterReport {
         report
     }
 
+    /// Reduces the report to information, for a cluster with two histories. The side that has a
+    /// leader may be the mistake, so its findings give no verdict, and their steps could do harm.
+    pub(crate) fn of_one_side(&self, leader: Option<&QuorumDescription>) -> ClusterReport {
+        let mut report = ClusterReport::default();
+        report.notes.push(
+            "the brokers and partitions were not judged, because each history has its own \
+             metadata; run this command again once one history is left"
+                .to_owned(),
+        );
+        if let Some(leader) = leader {
+            let id = leader.partition.leader_id;
+            for finding in &self.findings {
+                let (code, cause) = (finding.kind.code(), finding.cause());
+                report
+                    .information
+                    .push(format!("on the side that node {id} leads: {code}: {cause}"));
+            }
+        }
+        report
+    }
+
     /// Returns whether the leader cannot report on the partitions, so that a command should read
     /// them from the metadata log.
     pub fn needs_metadata(&self) -> bool {

@@ -115,11 +115,10 @@ impl Admin {
             )
         }));
         notes.sort();
-        let mut cluster = ClusterReport::default();
-        // With two histories, the side that has a leader may be the mistake.
+        let mut cluster = self.examine_cluster(&survey, leader.as_ref()).await;
         let of_quorum = survey.root_causes(leader.as_ref());
-        if of_quorum.iter().all(|cause| cause.kind != FindingKind::TwoHistories) {
-            cluster = self.examine_cluster(&survey, leader.as_ref()).await;
+        if of_quorum.iter().any(|cause| cause.kind == FindingKind::TwoHistories) {
+            cluster = cluster.of_one_side(leader.as_ref());
         }
         cluster.notes.splice(..0, notes.iter().map(|note| printable(note)));
         let views = survey.views().map(|(_, view)| view);

@@ -94,8 +94,8 @@ impl Finding {
             ),
             (FindingKind::IntegrityFault, _) => (
                 message,
-                "Back up the directories of all voters before any restart, and compare them with \
-                 `quorate log dump`",
+                "Restart and wipe no voter yet: this one may have the only copy of its records. \
+                 See integrity-fault in docs/operating/troubleshooting.md",
             ),
             (_, Some(parts)) => parts,
             (_, None) => (message, SEE_LOG),

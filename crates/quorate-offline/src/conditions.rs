@@ -67,6 +67,12 @@ impl Unfit {
         self.lacking(Permission::Decide)
     }
 
+    /// Returns the brokers that have stopped applying the metadata log.
+    pub(crate) fn stalled(&self) -> Vec<i32> {
+        let stalled = self.brokers.iter().filter(|(_, own)| *own == Condition::Stalled);
+        stalled.map(|(id, _)| *id).collect()
+    }
+
     /// Returns the brokers that lack a further permission.
     pub fn lacking(&self, permission: Permission) -> Vec<i32> {
         let lacking = self.brokers.iter().filter(|(_, own)| !own.permits(permission));

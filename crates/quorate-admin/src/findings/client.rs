@@ -68,8 +68,13 @@ pub(super) fn silences(links: &Links<'_>, findings: &[Finding]) -> Vec<Finding> 
         silent.filter(|node| !is_explained(node)).partition(|node| is_unresolved(node));
     let (brokers, silent): (Vec<_>, Vec<_>) =
         silent.into_iter().partition(|node| node.detail == Some(Detail::Broker));
-    let is_each_voter_seen =
-        !links.voters.is_empty() && links.voters.iter().all(|it| links.survey.has_reached(it));
+    let is_down = |id| findings.iter().any(|other| other.kind == VoterDown && other.node == id);
+    let unseen =
+        Vec::from_iter(links.voters.iter().filter(|voter| !links.survey.has_reached(voter)));
+    // The silent address then belongs to no voter, so the command's own network is not at fault.
+    let is_each_voter_found =
+        unseen.len() < links.voters.len() && unseen.iter().all(|voter| is_down(voter.voter_id));
+    let seen = if unseen.is_empty() { "Every voter" } else { "Every running voter" };
     let addresses = links.survey.views().map(|(at, view)| format!("node {} at {at}", view.node_id));
     let (kind, step) = match links.survey.nodes.is_empty() && findings.is_empty() {
         true => (
@@ -80,10 +85,10 @@ pub(super) fn silences(links: &Links<'_>, findings: &[Finding]) -> Vec<Finding> 
                 "Check the addresses and the network, and start the nodes that are stopped",
             ),
         ),
-        false if is_each_voter_seen => (
+        false if is_each_voter_found => (
             NotExamined,
             &*format!(
-                "Every voter responds at another address ({}). If one has moved, restore its \
+                "{seen} responds at another address ({}). If one has moved, restore its \
                  address, or update {} on all nodes. Otherwise start the node, or leave it out",
                 addresses.collect::<Vec<_>>().join(", "),
                 term("controller.quorum.bootstrap.servers", "the bootstrap addresses")

@@ -70,7 +70,7 @@ pub(super) fn are_rivals(
 
 pub(super) fn two_histories(survey: &Survey) -> Option<Finding> {
     let (node, evidence) = two_leaders_of_an_epoch(survey).or_else(|| rivals(survey))?;
-    let cause = format!("two histories with one cluster id: {evidence}. {}", sides(survey));
+    let mut cause = format!("two histories with one cluster id: {evidence}. {}", sides(survey));
     let step = "Find out which side has your topics; it may be the one without a leader. \
                 `quorate metadata --directory DIR` shows them. Start no broker meanwhile. Stop \
                 the other side, and keep its directories: they may hold records that exist nowhere \
@@ -78,7 +78,10 @@ pub(super) fn two_histories(survey: &Survey) -> Option<Finding> {
     // A node that refuses its leader knows the steps for its side.
     let mut alarms = survey.views().flat_map(|(_, view)| super::reported(view));
     let step = match alarms.find(|alarm| alarm.kind == FindingKind::TwoHistories) {
-        Some(alarm) => &format!("{step}. {}", alarm.next_step()),
+        Some(alarm) => {
+            cause = format!("{cause}. The alarm says: {}", alarm.cause());
+            &format!("{step}. {}", alarm.next_step())
+        }
         None => step,
     };
     Some(Finding::new(FindingKind::TwoHistories, node, &cause, step))
@@ -110,7 +113,7 @@ fn rivals(survey: &Survey) -> Option<(i32, String)> {
         let (there, second) = others.find(|(_, second)| are_rivals(first, second))?;
         let (one, other) = (first.node_id, second.node_id);
         let nodes = format!("node {one} at {here} and node {other} at {there}");
-        Some((other, format!("{nodes} have no voter in common")))
+        Some((other, format!("{nodes} have no voter in common, by directory id or address")))
     })
 }
 

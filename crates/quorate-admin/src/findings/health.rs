@@ -26,7 +26,7 @@ pub(crate) fn findings(health: &ClusterHealth) -> Vec<Finding> {
     findings.extend((health.suspended_count > 0).then(|| suspended(health)));
     findings.extend(health.moves.iter().filter(|it| !it.problem.is_empty()).map(|plan| {
         if plan.state.is_empty() {
-            let step = "See docs/operating/balancing.md";
+            let step = "See docs/operating/balancing.md and docs/operating/healing.md";
             return Finding::new(FindingKind::StalledMoves, -1, &plan.problem, step);
         }
         let step = "`quorate moves` has the details, and can resume or cancel the plan or change its \
@@ -198,8 +198,8 @@ fn suspended(health: &ClusterHealth) -> Finding {
          brokers' disks are full",
         some(&health.suspended, count)
     );
-    let step = "Review their configs, then run `quorate recover cleanup --plan FILE \
-                --bootstrap-controller ADDRESS`";
+    let step = "Review the configs that `quorate recover cleanup --plan FILE \
+                --bootstrap-controller ADDRESS` lists, then repeat that command with --execute";
     Finding::new(FindingKind::SuspendedRetention, -1, &cause, step)
 }
 

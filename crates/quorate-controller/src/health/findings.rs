@@ -36,6 +36,10 @@ pub(super) fn alarms(judge: &Judge<'_>, counts: &Counts) -> Vec<DescribedAlarm> 
     found.into_iter().map(|(kind, id, message)| alarm(kind, id, message)).collect()
 }
 
+fn is_shutting_down(broker: &Broker) -> bool {
+    broker.in_controlled_shutdown() && !broker.is_fenced()
+}
+
 /// One broker under examination. Each finding is a method that returns its message, if it applies.
 struct Subject<'a> {
     judge: &'a Judge<'a>,
@@ -86,10 +90,20 @@ impl<'a> Subject<'a> {
         };
         Some(format!(
             "broker {id} sends heartbeats, but has not kept up with the metadata log for {} s \
-             (leaderships: {}). {step}. {failover}",
+             (leaderships: {}){}. {step}. {failover}",
             impairment.lag.max(impairment.slow_for).as_secs(),
-            self.judge.latest.leader_count(id)
+            self.judge.latest.leader_count(id),
+            self.delayed_shutdown().unwrap_or_default()
         ))
+    }
+
+    /// A controlled shutdown ends only once every active broker has applied its handover.
+    fn delayed_shutdown(&self) -> Option<String> {
+        if !self.broker?.is_active() {
+            return None;
+        }
+        let stopping = self.judge.latest.brokers().find(|other| is_shutting_down(other))?;
+        Some(format!(", which can keep broker {} from finishing its shutdown", stopping.id()))
     }
 
     fn replaced(&self) -> Option<String> {
@@ -117,7 +131,8 @@ impl<'a> Subject<'a> {
         Some(format!(
             "broker {id} has dropped running followers that no other leader has dropped, and has \
              the only in-sync copy of {}. {CHECK_LINKS}. A restart may help, but takes these \
-             partitions offline meanwhile. {}",
+             partitions offline meanwhile, and loses messages of a topic that allows unclean \
+             elections. {}",
             format_partitions(&self.own.alone),
             self.failover()
         ))
@@ -188,6 +203,10 @@ impl<'a> Subject<'a> {
         let is_stalled = self.condition == Condition::Stalled;
         if broker.is_fenced() && !is_stalled {
             return "It is fenced; start it, or read its log".to_owned();
+        }
+        if is_shutting_down(broker) && !is_stalled {
+            return "It has not finished its shutdown; cure any stalled broker, or read its log"
+                .to_owned();
         }
         if self.own.lost.count > 0 {
             return "Repair its failed log directory".to_owned();

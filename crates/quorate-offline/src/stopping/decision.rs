@@ -67,6 +67,8 @@ pub struct Examination {
     pub undecided: Vec<i32>,
     /// One line for each running broker that does not count as a copy.
     pub warnings: Vec<String>,
+    /// The next step, if the decision is to wait, but waiting may not be enough.
+    pub advice: Option<String>,
 }
 
 /// The last time at which each incarnation did not fetch metadata, by broker id and epoch.
@@ -96,6 +98,8 @@ pub fn examine(question: &Question<'_>, evidence: Evidence<'_>) -> Examination {
     let Evidence { metadata, view, silent, quorum } = evidence;
     let mut unfit = Unfit::new(view, metadata, Permission::Count);
     unfit.ignore(silent);
+    let mut stalled_and_stopping = unfit.stalled();
+    stalled_and_stopping.retain(|id| question.ids.contains(id));
     unfit.ignore(question.ids);
     let impact_beside = |unfit: &Unfit| {
         let stalled = unfit.lacking(Permission::Learn);
@@ -136,7 +140,24 @@ pub fn examine(question: &Question<'_>, evidence: Evidence<'_>) -> Examination {
              go offline; wait for its followers, or repair their links to it",
         ));
     }
-    Examination { impact, quorum, decision, undecided, warnings }
+    let mut advice = None;
+    if let Decision::AfterReplicas(_) = decision {
+        advice = stalled_and_stopping.iter().find_map(|id| advise_stalled_leader(metadata, *id));
+    }
+    Examination { impact, quorum, decision, undecided, warnings, advice }
+}
+
+/// Only a leader adds replicas to an ISR, and a stalled one may not learn that they have returned.
+fn advise_stalled_leader(metadata: &Metadata, id: i32) -> Option<String> {
+    let mut led = metadata.partitions(None).filter(|partition| partition.leader() == id);
+    if led.all(|partition| partition.isr().len() == partition.replicas().len()) {
+        return None;
+    }
+    Some(format!(
+        "broker {id} is stalled, so the missing replicas may never rejoin the ISRs that it leads. \
+         Move its leaderships with `quorate broker demote {id}`, and promote it after its restart. \
+         See docs/operating/maintenance.md#beside-a-stalled-broker"
+    ))
 }
 
 fn decide(question: &Question<'_>, impact: &Impact, quorum: Option<&QuorumLoss>) -> Decision {

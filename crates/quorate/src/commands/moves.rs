@@ -20,6 +20,7 @@ use quorate_server::balance::{RATE, State, config_record};
 use self::cluster::Cluster;
 use crate::client::Controllers;
 use crate::failure::Failure;
+use crate::terminal::note;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
@@ -78,13 +79,16 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let change = match args.command {
         None | Some(Command::Status) => None,
         Some(Command::Cancel) => return status::print_end(cluster.cancel()?, args.flags.json, out),
-        Some(Command::Pause) => Some(State::Paused.record()),
-        Some(Command::Resume) => Some(State::running(now_ms()).record()),
+        Some(Command::Pause) => Some((State::Paused.record(), "paused the plan".to_owned())),
+        Some(Command::Resume) => {
+            Some((State::running(now_ms()).record(), "resumed the plan".to_owned()))
+        }
         Some(Command::Rate { bytes }) => {
-            Some(config_record(BROKER_RESOURCE, "", RATE, Some(bytes.to_string())))
+            let record = config_record(BROKER_RESOURCE, "", RATE, Some(bytes.to_string()));
+            Some((record, format!("set the rate to {}/s", crate::units::bytes(bytes))))
         }
     };
-    if let Some(change) = change {
+    if let Some((change, confirmation)) = change {
         let plan = cluster.plan()?.ok_or_else(|| {
             Failure::new("no plan is stored").next("`quorate rebalance` creates one")
         })?;
@@ -93,6 +97,8 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
                 .next("run `quorate moves cancel`, and plan again"));
         }
         cluster.alter(&[change], false)?;
+        // The plan can end before its status is printed, which would then look like a failure.
+        note(&confirmation);
     }
     if args.flags.wait
         && let Some(plan) = cluster.plan()?

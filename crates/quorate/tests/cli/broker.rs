@@ -312,6 +312,31 @@ fn a_stalled_broker_is_no_copy_and_no_receiver_but_can_stop() {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
+fn can_stop_advises_a_demotion_if_a_stalled_leader_keeps_a_replica_out() {
+    let dir = tempfile::tempdir().unwrap();
+    let properties = "replica.lag.time.max.ms=6000\nmin.insync.replicas=2";
+    let (cluster, [mut first, _second]) = one_voter(&dir, properties);
+    let mut third = FakeBroker::start(&cluster, 13).unwrap();
+    let _fetchers = [11, 12, 13].map(|id| fetch_as(&cluster, id));
+    create(&cluster, "led", &[&[11, 12, 13]]);
+    third.leave(false).unwrap();
+    third.join().unwrap();
+    let (counts, warnings) = can_stop(&cluster, "11 --accept-unavoidable");
+    assert_eq!((&counts[0], warnings.contains("demote")), (&json!(1), false), "{warnings}");
+
+    let _stall = stall(&cluster, 11, &mut first);
+    wait_until("the stall", || object(&cluster, "list")["brokers"][0]["condition"] == "stalled");
+    let advice = "`quorate broker demote 11`";
+    let (counts, warnings) = can_stop(&cluster, "11 --accept-unavoidable");
+    assert_eq!((&counts[0], warnings.contains(advice)), (&json!(1), true), "{warnings}");
+    let waited = broker(&cluster, "can-stop 11 --accept-unavoidable --wait --timeout=10");
+    let progress = String::from_utf8(waited.stderr).unwrap();
+    let is_advised = |line: &str| line.starts_with("waiting for") && line.contains(advice);
+    assert!(progress.lines().any(is_advised), "{progress}");
+}
+
+#[test]
 fn can_stop_waits_for_a_current_heartbeat_after_a_failover_and_refuses_without_one() {
     let dir = tempfile::tempdir().unwrap();
     let (mut cluster, [mut first, _second]) = one_voter(&dir, "");

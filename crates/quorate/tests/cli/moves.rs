@@ -66,6 +66,8 @@ fn a_plan_is_stored_shown_paused_and_cancelled() {
     assert_eq!(object("broker drain 12 --yes")["storedMoves"], 3);
     wait_until("running moves", || object("moves")["plan"]["running"] == 3);
     assert!(refusal(&run("rebalance --yes")).contains("another plan (drain) is running"));
+    let confirmation = String::from_utf8(run("moves rate 4MiB").stderr).unwrap();
+    assert!(confirmation.contains("set the rate to 4.0 MiB/s"), "{confirmation}");
     assert_eq!(object("moves rate 5MiB")["plan"]["rate"], 5 << 20);
     third.leave(false).unwrap();
     wait_until("a reason", || success(&run("moves")).contains("the fenced broker 13"));

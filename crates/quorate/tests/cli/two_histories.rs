@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use quorate_admin::BlockingConnection;
 use quorate_core::Endpoint;
 use quorate_storage::LogBatch;
-use quorate_testkit::{End, NO_IDLE_WRITES, NodeSpec, Process, ProcessCluster, TIMEOUT};
+use quorate_testkit::{
+    End, FakeBroker, NO_IDLE_WRITES, NodeSpec, Process, ProcessCluster, TIMEOUT,
+};
 use quorate_wire::message::{DescribeReplicaRequest, DescribeReplicaResponse};
 use tempfile::TempDir;
 
@@ -123,6 +125,9 @@ fn a_wiped_founder_never_leads_again_beside_a_running_quorum() {
     let dir = tempfile::tempdir().unwrap();
     let (mut cluster, end) = running(&dir);
     let committed = batches_below(cluster.node(2).unwrap(), end);
+    let mut broker = FakeBroker::start(&cluster, 11).unwrap();
+    crate::broker::create(&cluster, "offline", &[&[11]]);
+    broker.leave(false).unwrap();
     cluster.end(1, End::Kill).unwrap();
     cluster.lose_disk_to_standalone(1).unwrap();
     cluster.start(1).unwrap();
@@ -138,6 +143,12 @@ fn a_wiped_founder_never_leads_again_beside_a_running_quorum() {
     }
     let release = format!("QUORATE_RELEASE_TWO_HISTORIES={}", marker_id(&cluster, 1));
     assert!(doctor(&cluster).contains(&release), "{}", doctor(&cluster));
+    // The manual's table needs the alarm's own words, and the alarm must not hide an outage.
+    let texts = ["node 1 is its own only voter", "leads: offline-partitions", "were not judged"];
+    wait_until("the whole report", || {
+        let report = doctor(&cluster);
+        texts.iter().all(|text| report.contains(text))
+    });
     replace_founder(&mut cluster, &committed);
 }
 

@@ -21,6 +21,8 @@ pub(super) fn voters_down(stage: &Stage) -> Result<()> {
     let mut doctor = stage.doctor(&cluster);
     cluster.end(3, End::Kill)?;
     doctor.names(&[("voter-down", 3)], &["Start node 3", "2 of 3 voters active"])?;
+    let texts = ["Every running voter responds at another address", "node 2 at "];
+    stage.doctor_at(&outdated).names(&[("not-examined", -1), ("voter-down", 3)], &texts)?;
     cluster.end(2, End::Kill)?;
     let texts = ["1 of 3 voters", "voters (2, 3)", "gone for good, use `quorate recover`"];
     doctor.names(&[("majority-down", -1)], &texts)?;
@@ -112,6 +114,7 @@ pub(super) fn two_static_clusters(stage: &Stage) -> Result<()> {
 fn two_quorums(stage: &Stage, plan: impl Fn(ClusterBuilder) -> ClusterBuilder) -> Result<()> {
     let (mut clusters, mut addresses) = (Vec::new(), Vec::new());
     let mut texts = vec!["two histories with one cluster id".into(), "keep its directories".into()];
+    texts.push("the brokers and partitions were not judged".into());
     for name in ["first", "second"] {
         let builder = ProcessCluster::builder(&stage.binary, &stage.dir.join(name));
         let mut cluster = start(plan(builder).cluster_id("id"))?;

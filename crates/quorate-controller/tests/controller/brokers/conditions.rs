@@ -250,6 +250,26 @@ fn a_stored_plan_starts_no_move_to_a_stalled_broker() {
 }
 
 #[test]
+fn a_stalled_broker_is_named_as_the_cause_of_a_shutdown_that_does_not_end() {
+    let cluster = &mut cluster(false);
+    let old = cluster.end_offset() - 1;
+    let message = |cluster: &mut Cluster, code: &str, id: i32| {
+        let mut alarms = health(cluster).alarms.into_iter();
+        alarms.find(|alarm| alarm.code == code && alarm.node_id == id).unwrap().message
+    };
+    pass_stalled(cluster, 35, 3, old, &[1, 2, 4]);
+    assert!(!message(cluster, "stalled-broker", 3).contains("shutdown"));
+    for _ in 0..610 {
+        assert!(!cluster.beat(1, |beat| beat.want_shut_down = true).should_shut_down);
+        pass_stalled(cluster, 1, 3, old, &[2, 4]);
+    }
+    let stalled = message(cluster, "stalled-broker", 3);
+    assert!(stalled.contains("keep broker 1 from finishing its shutdown"), "{stalled}");
+    let missing = message(cluster, "under-replicated", 1);
+    assert!(missing.contains("has not finished its shutdown"), "{missing}");
+}
+
+#[test]
 fn a_shutdown_keeps_its_age_across_a_failover() {
     for (age, stopped_for) in [(100, 495), (700, 0)] {
         let cluster = &mut cluster(false);

@@ -109,7 +109,8 @@ pub(super) fn run(
         std::thread::sleep(POLL_INTERVAL);
     };
 
-    let Examination { impact, quorum, decision, warnings, .. } = last;
+    let Examination { impact, quorum, decision, mut warnings, advice, .. } = last;
+    warnings.extend(advice);
     let can_stop = decision == Decision::CanStop;
     super::warn(&warnings);
     if args.json {
@@ -136,7 +137,12 @@ fn awaited(examination: &Examination, args: &Args) -> Option<String> {
     }
     match examination.decision {
         Decision::AfterReplicas(partitions) if args.wait => {
-            Some(format!("other replicas of {} to be in sync", count(partitions, "partition")))
+            let replicas =
+                format!("other replicas of {} to be in sync", count(partitions, "partition"));
+            match &examination.advice {
+                Some(advice) => Some(format!("{replicas}; but {advice}")),
+                None => Some(replicas),
+            }
         }
         Decision::AfterVoters if args.wait => Some("the other voters".to_owned()),
         _ => None,
