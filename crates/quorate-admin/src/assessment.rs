@@ -163,11 +163,21 @@ impl Inspection {
 
 /// Judges a cluster. It has no I/O and no clock.
 pub fn assess(evidence: &Evidence<'_>) -> Assessment {
-    let causes = causes(evidence);
+    let mut causes = causes(evidence);
     let voters = reliable_voters(evidence);
     let tolerated_failures = voters.as_ref().map(|voters| voters.tolerated().unwrap_or(0));
     let verdict = verdict(evidence, &causes, voters.as_ref());
-    let (findings, warnings) = lists(evidence, &causes);
+    let (mut findings, mut warnings) = lists(evidence, &causes);
+    if causes.iter().any(|cause| cause.kind == FindingKind::TwoHistories) {
+        // The usual steps start brokers, which can set their partitions aside under the wrong side.
+        let step =
+            "Cure two-histories first: this is the view of one side, which may be the wrong one";
+        for finding in causes.iter_mut().chain(&mut findings).chain(&mut warnings) {
+            if evidence.cluster.findings.contains(finding) {
+                *finding = Finding::new(finding.kind, finding.node, finding.cause(), step);
+            }
+        }
+    }
     let mut not_checked = evidence.cluster.not_checked();
     if evidence.cluster.is_standby && voters.is_none() {
         not_checked.push("the other voters".to_owned());

@@ -142,21 +142,30 @@ pub fn examine(question: &Question<'_>, evidence: Evidence<'_>) -> Examination {
     }
     let mut advice = None;
     if let Decision::AfterReplicas(_) = decision {
-        advice = stalled_and_stopping.iter().find_map(|id| advise_stalled_leader(metadata, *id));
+        advice = stalled_and_stopping.iter().find_map(|id| advise_beside_stall(metadata, *id));
     }
     Examination { impact, quorum, decision, undecided, warnings, advice }
 }
 
-/// Only a leader adds replicas to an ISR, and a stalled one may not learn that they have returned.
-fn advise_stalled_leader(metadata: &Metadata, id: i32) -> Option<String> {
+/// Returns the next step if a stalled broker itself keeps the awaited replicas out of sync.
+fn advise_beside_stall(metadata: &Metadata, id: i32) -> Option<String> {
+    const SEE_MANUAL: &str = "See docs/operating/maintenance.md#beside-a-stalled-broker";
+    // Only a leader adds replicas to an ISR, and a stalled one may not learn of their return. A
+    // demotion needs another replica in sync.
     let mut led = metadata.partitions(None).filter(|partition| partition.leader() == id);
-    if led.all(|partition| partition.isr().len() == partition.replicas().len()) {
-        return None;
+    if led.any(|partition| (2..partition.replicas().len()).contains(&partition.isr().len())) {
+        return Some(format!(
+            "broker {id} is stalled, so the missing replicas may never rejoin the ISRs that it \
+             leads. Move its leaderships with `quorate broker demote {id}`, ask again, and promote \
+             it after its restart. {SEE_MANUAL}"
+        ));
     }
+    // A controlled shutdown waits until every active broker has applied its handover.
+    let mut unfenced = metadata.brokers().filter(|broker| !broker.is_fenced());
+    let other = unfenced.find(|broker| broker.in_controlled_shutdown())?.id();
     Some(format!(
-        "broker {id} is stalled, so the missing replicas may never rejoin the ISRs that it leads. \
-         Move its leaderships with `quorate broker demote {id}`, and promote it after its restart. \
-         See docs/operating/maintenance.md#beside-a-stalled-broker"
+        "broker {id} is stalled, so broker {other} may never finish its shutdown. If `quorate broker \
+         can-stop {other}` agrees, end broker {other} with SIGKILL, and start it. {SEE_MANUAL}"
     ))
 }
 

@@ -313,7 +313,7 @@ fn a_stalled_broker_is_no_copy_and_no_receiver_but_can_stop() {
 
 #[test]
 #[ignore = "slow; the gate runs it"]
-fn can_stop_advises_a_demotion_if_a_stalled_leader_keeps_a_replica_out() {
+fn can_stop_gives_the_way_out_if_a_stalled_broker_keeps_a_replica_out() {
     let dir = tempfile::tempdir().unwrap();
     let properties = "replica.lag.time.max.ms=6000\nmin.insync.replicas=2";
     let (cluster, [mut first, _second]) = one_voter(&dir, properties);
@@ -322,6 +322,8 @@ fn can_stop_advises_a_demotion_if_a_stalled_leader_keeps_a_replica_out() {
     create(&cluster, "led", &[&[11, 12, 13]]);
     third.leave(false).unwrap();
     third.join().unwrap();
+    // Only a leader's shutdown waits for the other brokers.
+    create(&cluster, "third", &[&[13, 12]]);
     let (counts, warnings) = can_stop(&cluster, "11 --accept-unavoidable");
     assert_eq!((&counts[0], warnings.contains("demote")), (&json!(1), false), "{warnings}");
 
@@ -334,6 +336,22 @@ fn can_stop_advises_a_demotion_if_a_stalled_leader_keeps_a_replica_out() {
     let progress = String::from_utf8(waited.stderr).unwrap();
     let is_advised = |line: &str| line.starts_with("waiting for") && line.contains(advice);
     assert!(progress.lines().any(is_advised), "{progress}");
+
+    Task::stop_all(third.heartbeats().take()).unwrap();
+    let shutdown = BrokerHeartbeatRequest {
+        broker_id: 13,
+        broker_epoch: third.epoch(),
+        current_metadata_offset: third.epoch(),
+        want_shut_down: true,
+        ..Default::default()
+    };
+    let mut client = Client::new(&cluster);
+    assert!(!client.call(&shutdown, |_| false).unwrap().should_shut_down);
+    success(&broker(&cluster, "demote 11"));
+    let (counts, warnings) = can_stop(&cluster, "11 --accept-unavoidable");
+    assert_eq!(counts[0], 1);
+    assert!(warnings.contains("end broker 13 with SIGKILL"), "{warnings}");
+    assert!(!warnings.contains(advice), "{warnings}");
 }
 
 #[test]

@@ -149,6 +149,15 @@ fn a_wiped_founder_never_leads_again_beside_a_running_quorum() {
         let report = doctor(&cluster);
         texts.iter().all(|text| report.contains(text))
     });
+    wait_until("a description that starts no broker", || {
+        let output =
+            quorate(["quorum", "describe", "--bootstrap-controller", &cluster.bootstrap()]);
+        let described = String::from_utf8(output.stdout).unwrap();
+        let is_deferred = |line: &str| {
+            line.contains("offline-partitions") && line.contains("Cure two-histories first")
+        };
+        described.lines().any(is_deferred)
+    });
     replace_founder(&mut cluster, &committed);
 }
 
