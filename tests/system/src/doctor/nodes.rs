@@ -22,7 +22,7 @@ pub(super) fn voters_down(stage: &Stage) -> Result<()> {
     cluster.end(3, End::Kill)?;
     doctor.names(&[("voter-down", 3)], &["Start node 3", "2 of 3 voters active"])?;
     let texts = ["Every running voter responds at another address", "node 2 at "];
-    stage.doctor_at(&outdated).names(&[("not-examined", -1), ("voter-down", 3)], &texts)?;
+    stage.doctor_at(&outdated).names(&[("voter-down", 3), ("not-examined", -1)], &texts)?;
     cluster.end(2, End::Kill)?;
     let texts = ["1 of 3 voters", "voters (2, 3)", "gone for good, use `quorate recover`"];
     doctor.names(&[("majority-down", -1)], &texts)?;
