@@ -148,7 +148,8 @@ impl ClusterReport {
         if let Some(leader) = leader {
             let id = leader.partition.leader_id;
             for finding in &self.findings {
-                let (code, cause) = (finding.kind.code(), finding.cause());
+                let code = finding.kind.code();
+                let cause = finding.cause();
                 report
                     .information
                     .push(format!("on the side that node {id} leads: {code}: {cause}"));
