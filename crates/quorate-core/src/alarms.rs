@@ -210,8 +210,9 @@ impl Replica {
         if now.since(since) >= self.config.fetch_timeout + self.config.election_timeout {
             let message = format!(
                 "voter {me} has no leader, and does not vote for node {candidate}, which is not in \
-                 its {}. Start the stopped voters, and check the network. If a voter is gone and \
-                 the lists differ only by node {candidate}, restart node {me} with the longer list",
+                 its {}. Start the stopped voters, and check the network. If a voter is gone or \
+                 under repair, and the lists differ only by node {candidate}, restart node {me} \
+                 with the longer list",
                 term("controller.quorum.voters", "`Config::static_voters`")
             );
             self.raise(now, AlarmKind::ElectionBlocked, me, message);

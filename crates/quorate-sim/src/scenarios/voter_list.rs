@@ -4,6 +4,7 @@
 //! The edits change one voter at a time, go from three voters to five, or go from one to three,
 //! which includes a fork and the documented way back. The two larger edits stop all nodes first,
 //! and assume pre-votes and sound disks. Half of the rolling edits kill the leader at each step.
+//! If a voter under repair then blocks the election, the operator follows `election-blocked`.
 //!
 //! Neither this scenario nor the explorer's bounds include the two gaps that
 //! `docs/protocol/membership.md` describes for an edited list.

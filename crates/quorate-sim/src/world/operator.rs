@@ -92,6 +92,34 @@ impl<W: Workload> World<'_, W> {
         }
     }
 
+    /// Follows the alarm `election-blocked` during a change of one voter. A stopped voter returns
+    /// by itself and ends the alarm, but a voter under repair needs a leader first.
+    fn unblock_election(&mut self) {
+        let procedure = self.operator().procedure;
+        let is_under_repair = self.facts.nodes.iter().any(|node| node.loss.is_some());
+        if !matches!(procedure, Procedure::Add | Procedure::Remove) || !is_under_repair {
+            return;
+        }
+        let lists = self.operator().lists.clone();
+        for (node, shorter) in lists.iter().enumerate() {
+            let Some(shorter) = shorter.clone() else { continue };
+            let longer = 0..shorter.end + 1;
+            let lists_differ = lists.contains(&Some(longer.clone()));
+            if !lists_differ || !self.has_alarm(node, AlarmKind::ElectionBlocked) {
+                continue;
+            }
+            let stop = Step::Stop(node..node + 1);
+            let mut steps = vec![stop.clone(), Step::Start(node, longer.clone())];
+            if procedure == Procedure::Remove {
+                // The cure has undone a part of the removal, which continues after the repair.
+                steps.extend([Step::AwaitHealthy(longer), stop, Step::Start(node, shorter)]);
+            }
+            self.note(node, || "the operator follows election-blocked".to_owned());
+            steps.into_iter().rev().for_each(|step| self.operator().steps.push_front(step));
+            return;
+        }
+    }
+
     pub(super) fn watch_resize(&mut self, node: usize, event: &Event) {
         let Some(operator) = &mut self.operator else { return };
         let list = self.facts.nodes[node].first_voters.len();
@@ -140,7 +168,10 @@ impl<W: Workload> World<'_, W> {
                 return self.machines[node].process.is_none();
             }
             Step::KillLeader(down) => {
-                let Some(leader) = self.facts.leader() else { return false };
+                let Some(leader) = self.facts.leader() else {
+                    self.unblock_election();
+                    return false;
+                };
                 let power = self.operator().random.percent(50);
                 self.crash(leader, power, None, down);
             }
