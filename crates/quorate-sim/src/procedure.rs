@@ -149,6 +149,19 @@ pub(crate) fn undo(plan: &Plan, random: &mut Random) -> Vec<Step> {
     script.steps
 }
 
+/// The documented steps for the voters that refuse the leader after an edit from five voters to
+/// three. New disks would not do: two of the three can refuse, and a repair needs a leader.
+pub(crate) fn rejoin_after_shrink(refusing: &[usize]) -> Vec<Step> {
+    let mut steps = Vec::new();
+    for node in refusing {
+        steps.extend([Step::ShutDown(*node), Step::Start(*node, 0..5)]);
+    }
+    for node in refusing {
+        steps.extend([Step::AwaitHealthy(0..3), Step::ShutDown(*node), Step::Start(*node, 0..3)]);
+    }
+    steps
+}
+
 /// The steps of a resize that depend on which of the first three nodes leads.
 pub(crate) fn around_leader(plan: &Plan, leader: usize, random: &mut Random) -> Vec<Step> {
     let [first, second] = [1, 2].map(|n| (leader + n) % 3);

@@ -63,7 +63,7 @@ impl<W: Workload> World<'_, W> {
 
     pub(super) fn operate(&mut self) {
         self.after(POLL_INTERVAL, Happening::Operate);
-        self.replace_refusing_voters();
+        self.cure_refusing_voters();
         while let Some(step) = self.operator().steps.front().cloned() {
             if !self.try_step(step.clone()) {
                 return;
@@ -75,20 +75,29 @@ impl<W: Workload> World<'_, W> {
     }
 
     /// After a crash, or if the added voters are a majority, a voter also keeps uncommitted
-    /// records. The documented remedy is a new disk.
-    fn replace_refusing_voters(&mut self) {
+    /// records. Once the edit is complete, the operator applies the documented cure.
+    fn cure_refusing_voters(&mut self) {
         use Procedure::*;
-        for node in 0..self.plan.voters {
-            let may_refuse = match self.operator().procedure {
-                AddMajority => true,
-                AddMinority | Grow | GrowAfterAbsence | Shrink | ShrinkWithTail => {
-                    !self.machines[node].stopped_cleanly
-                }
-                _ => false,
-            };
-            if may_refuse && self.operator().steps.is_empty() && self.refuses_leader(node) {
-                self.act(Action::Wipe { who: Target::Node(node), even_static: true, down: MS });
+        if !self.operator().steps.is_empty() {
+            return;
+        }
+        let procedure = self.operator().procedure;
+        let may_refuse = |node: usize| match procedure {
+            AddMajority => true,
+            AddMinority | Grow | GrowAfterAbsence | Shrink | ShrinkWithTail => {
+                !self.machines[node].stopped_cleanly
             }
+            _ => false,
+        };
+        let refusing: Vec<usize> = (0..self.plan.voters)
+            .filter(|node| may_refuse(*node) && self.refuses_leader(*node))
+            .collect();
+        if matches!(procedure, Shrink | ShrinkWithTail) {
+            self.operator().steps.extend(procedure::rejoin_after_shrink(&refusing));
+            return;
+        }
+        for node in refusing {
+            self.act(Action::Wipe { who: Target::Node(node), even_static: true, down: MS });
         }
     }
 
