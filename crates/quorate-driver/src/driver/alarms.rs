@@ -133,6 +133,10 @@ impl Alarms {
         self.next_check = now + CHECK_INTERVAL;
         self.is_snapshot_stalled = snapshots.requests.stalled_for(now) >= SNAPSHOT_STALL;
         let is_downloading = |id| snapshots.served.downloaders(now).any(|(key, _)| key.id == id);
+        let (_, leader) = replica.epoch_and_leader();
+        if leader.is_some_and(|leader| leader != replica.id()) {
+            self.attendance.on_other_leader();
+        }
         self.attendance.observe(now, replica.describe_quorum(now).as_ref(), is_downloading);
         if replica.log_end() == Offset::ZERO
             && replica.alarms(now).iter().any(|alarm| alarm.kind == AlarmKind::EmptyLogVote)

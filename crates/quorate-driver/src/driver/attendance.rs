@@ -1,7 +1,8 @@
 //! A leader's record of how each voter keeps up, for its alarms and its voter pool.
 //!
 //! A slow or crashing voter looks healthy in some samples. Its dropouts are therefore forgotten only
-//! after it has kept up for a continuous period.
+//! after it has kept up for a continuous period. They also outlast an election that the same leader
+//! wins, because each crash ends the epoch if the majority depends on that voter.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -59,14 +60,16 @@ impl Record {
     }
 }
 
-/// Empty unless this node leads. Each epoch starts anew.
+/// Empty unless this node leads, or has led recently and has met no successor.
 #[derive(Default)]
 pub(super) struct Attendance {
     max_silence: Duration,
     max_lag: Duration,
     /// The time for which a voter must keep up until its dropouts are forgotten.
     recovery: Duration,
+    /// The epoch that this node leads.
     epoch: Option<Epoch>,
+    /// The last observation as the leader.
     observed_at: Instant,
     voters: BTreeMap<NodeId, Record>,
 }
@@ -79,8 +82,16 @@ impl Attendance {
         Attendance { max_silence: config.fetch_timeout, max_lag, recovery, ..Default::default() }
     }
 
+    /// Forgets all dropouts. This node will not see how the voters keep up with another leader.
+    pub(super) fn on_other_leader(&mut self) {
+        self.voters.clear();
+    }
+
     /// Notices a restart that is too quick to show as silence.
     pub(super) fn on_fetch(&mut self, now: Instant, fetch: &FetchRequest) {
+        if self.epoch.is_none() {
+            return;
+        }
         let Some(record) = self.voters.get_mut(&fetch.replica.id) else { return };
         let knows_commit = fetch.high_watermark != FetcherHighWatermark::Unknown;
         if std::mem::replace(&mut record.knows_commit, knows_commit) && !knows_commit {
@@ -94,11 +105,18 @@ impl Attendance {
         quorum: Option<&QuorumDescription>,
         is_downloading: impl Fn(NodeId) -> bool,
     ) {
+        let Some(QuorumDescription { epoch, voters, .. }) = quorum else {
+            self.epoch = None;
+            return;
+        };
+        let unobserved = now.since(self.observed_at);
         // A leader that was paused has not been listening.
-        let has_listened = now.since(self.observed_at) < self.max_silence;
-        let (epoch, voters) = (quorum.map(|it| it.epoch), quorum.map_or(&[][..], |it| &it.voters));
-        self.voters.retain(|_, it| epoch == self.epoch && voters.iter().any(|v| v.key == it.key));
-        (self.epoch, self.observed_at) = (epoch, now);
+        let has_listened = unobserved < self.max_silence;
+        if self.epoch != Some(*epoch) {
+            self.begin_epoch(now, unobserved);
+        }
+        self.voters.retain(|_, record| voters.iter().any(|voter| voter.key == record.key));
+        (self.epoch, self.observed_at) = (Some(*epoch), now);
         for voter in voters {
             let is_downloading = is_downloading(voter.key.id);
             let state = if is_downloading {
@@ -121,6 +139,16 @@ impl Attendance {
         }
     }
 
+    /// Keeps only the recent dropouts. Every voter is silent until it finds the new leader, which
+    /// must not count as another dropout.
+    fn begin_epoch(&mut self, now: Instant, unobserved: Duration) {
+        let is_recent = unobserved < self.recovery;
+        self.voters.retain(|_, record| is_recent && record.dropouts.is_some());
+        for record in self.voters.values_mut() {
+            (record.state, record.since, record.knows_commit) = (State::Silent, now, false);
+        }
+    }
+
     pub(super) fn has_dropped_out(&self, voter: NodeId) -> bool {
         self.voters.get(&voter).is_some_and(|it| it.dropouts.is_some())
     }
@@ -132,6 +160,9 @@ impl Attendance {
     }
 
     pub(super) fn add_alarms(&self, now: Instant, leader: NodeId, alarms: &mut Vec<Alarm>) {
+        if self.epoch.is_none() {
+            return;
+        }
         for (&voter, record) in &self.voters {
             let (is_lasting, limit) = (now.since(record.since) >= LASTING, LASTING.as_secs());
             if is_lasting && record.state == State::Silent {
@@ -171,7 +202,8 @@ mod tests {
     use super::*;
 
     /// Each letter is a second in which the voter is caught up (`.`), behind, silent or downloading.
-    /// `!` is an election. Returns the alarms at the end, and the seconds of failure.
+    /// `!` is an election that the same leader wins, `-` has no leader, and `o` has another one.
+    /// Returns the alarms at the end, and the seconds of failure.
     fn after(samples: &str) -> (Vec<&'static str>, u64) {
         with_recovery(Duration::from_secs(5), samples)
     }
@@ -194,7 +226,11 @@ mod tests {
                 nodes: Default::default(),
             };
             now = now + seconds(1);
-            attendance.observe(now, Some(&quorum), |_| letter == 'd');
+            if letter == 'o' {
+                attendance.on_other_leader();
+            }
+            let leads = !"-o".contains(letter);
+            attendance.observe(now, leads.then_some(&quorum), |_| letter == 'd');
         }
         attendance.add_alarms(now, NodeId(1), &mut alarms);
         (alarms.iter().map(|it| it.kind.code()).collect(), attendance.failing_for(key.id).as_secs())
@@ -205,9 +241,22 @@ mod tests {
         for samples in [".s.s.s", ".sbsbs.", ".s.s.s....."] {
             assert_eq!(after(samples), (vec!["lagging-voter"], 4), "{samples}");
         }
-        for samples in [".ssssbsb.", ".s.s.s......", ".s.s......s", ".s.s.s!.", ".sdsdsds"] {
+        for samples in [".ssssbsb.", ".s.s.s......", ".s.s......s", ".s.s.so!.", ".sdsdsds"] {
             assert_eq!(after(samples), (vec![], 0), "{samples}");
         }
+    }
+
+    #[test]
+    fn a_crash_loop_is_reported_although_each_crash_ends_the_epoch() {
+        assert_eq!(after(".s-!.s-!.s-!."), (vec!["lagging-voter"], 8));
+    }
+
+    #[test]
+    fn elections_are_no_dropouts_and_only_a_leader_reports() {
+        for samples in [".!.!.!.!.", ".s.-!.-!.-!.", ".s.s.s-", ".s.s.s-----!."] {
+            assert!(after(samples).0.is_empty(), "{samples}");
+        }
+        assert_eq!(after(&("s".repeat(20) + "-!" + &"s".repeat(20))), (vec![], 0));
     }
 
     #[test]
