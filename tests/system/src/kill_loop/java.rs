@@ -95,9 +95,18 @@ fn truncate_with_kafka(cluster: &mut ProcessCluster, java: &NodeSpec) -> Result<
         let has_started =
             fs::read_to_string(cluster.node(SHARED)?.log())?.contains("Kafka Server started");
         let now = cluster.describe()?.filter(|_| has_started);
-        Ok(now.filter(|now| now.log_ends == [now.high_watermark; 3]))
+        if !now.is_some_and(|now| now.log_ends == [now.high_watermark; 3]) {
+            return Ok(None);
+        }
+        cluster.kill_all();
+        // A record, such as Kafka's registration, can arrive between the description and the kill.
+        let longest = log(cluster, 2)?.end().max(log(cluster, VICTIM)?.end());
+        if log(cluster, SHARED)?.end() < longest {
+            cluster.start_controllers()?;
+            return Ok(None);
+        }
+        Ok(Some(()))
     })?;
-    cluster.kill_all();
     let end = log(cluster, SHARED)?.end();
     ensure!(end < synced, "Kafka did not truncate: the log ends at {end}, before at {synced}");
     ensure!(!recover(cluster, SHARED)?, "false alarm after Kafka truncated {synced} to {end}");
