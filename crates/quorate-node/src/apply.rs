@@ -24,6 +24,10 @@ use crate::stopping::Progress;
 /// then share one wake-up of the driver and one sync. A longer round takes the requests of all clients,
 /// so that this thread, the disk and the sockets wait for each other instead of working at once.
 const ROUND: Duration = Duration::from_micros(250);
+/// After a slow task, a round may last for the task's time divided by this. Otherwise requests would
+/// queue behind one task each. That wait slows the writers down, and so keeps the delay of a slow
+/// leader below the limit at which it hands over.
+const TASK_TO_ROUND: u32 = 10;
 
 /// The driver's handle to the thread.
 pub(crate) struct ApplyThread {
@@ -182,12 +186,13 @@ impl<S: Service, F: FileSystem> Worker<S, F> {
         }
     }
 
-    /// Runs the service until it has no work at `now`, or for one [`ROUND`].
+    /// Runs the service until it has no work at `now`, when the task began, or for one round.
     fn poll_service(&mut self, now: Instant) {
         let mut until = None;
         while self.applier.state_machine().deadline().is_some_and(|at| at <= now) {
             let began = self.clock.now();
-            if began >= *until.get_or_insert(began + ROUND) {
+            let round = ROUND.max(began.since(now) / TASK_TO_ROUND);
+            if began >= *until.get_or_insert(began + round) {
                 return;
             }
             self.meters.service.begin(began);

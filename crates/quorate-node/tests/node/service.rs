@@ -1,7 +1,9 @@
 //! A small service on real sockets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_core::message::code::{NOT_CONTROLLER, NOT_LEADER_OR_FOLLOWER};
@@ -133,5 +135,56 @@ fn a_service_calls_the_leader_and_the_replica_and_fails_held_responses() {
         let (error, ()) = tokio::join!(write(&cluster, leader, "uncommitted"), resign);
         assert_eq!(error, NOT_CONTROLLER);
         assert_eq!(*applied[&leader].lock().unwrap(), b"forwarded");
+    });
+}
+
+/// Applies slowly. A request with data appends a backlog. Each response has the number of batches
+/// that were applied before it, in place of the error code.
+#[derive(Default)]
+struct Slow {
+    applied: i16,
+}
+
+impl StateMachine for Slow {
+    fn apply(&mut self, _: &CommittedBatch) {
+        thread::sleep(Duration::from_millis(300));
+        self.applied += 1;
+    }
+
+    fn leader_changed(&mut self, _: &Leadership) {}
+}
+
+impl Service for Slow {
+    fn apis(&self) -> Vec<ApiSpec> {
+        vec![ApiSpec::new(ApiKey::Envelope)]
+    }
+
+    fn handle(&mut self, event: ServiceEvent, cx: &mut Context<'_>) {
+        let ServiceEvent::Request { id, request } = event else { return };
+        let body: EnvelopeRequest = request.decode().unwrap();
+        for chunk in body.request_data.chunks(CHUNK) {
+            cx.append(vec![body.request_data.slice_ref(chunk)]).unwrap();
+        }
+        // One request outlasts the shortest round.
+        let began = Instant::now();
+        while began.elapsed() < Duration::from_micros(500) {}
+        let response = EnvelopeResponse { error_code: self.applied, ..Default::default() };
+        cx.reply(id, request.response_format().encode(&response).unwrap());
+    }
+}
+
+#[test]
+fn requests_do_not_take_turns_with_the_batches_of_a_slow_state_machine() {
+    run(async {
+        let mut cluster =
+            LocalCluster::new(1).configure(|config| config.core.max_batch_bytes = 2 * CHUNK);
+        cluster
+            .start_with(1, |dir, config| Node::builder(dir, config).start_service(Slow::default()));
+        cluster.settled().await;
+        write(&cluster, 1, vec![0; 20 * CHUNK]).await;
+        while write(&cluster, 1, "").await == 0 {}
+        let ask = || write(&cluster, 1, "");
+        let applied: [i16; 6] = tokio::join!(ask(), ask(), ask(), ask(), ask(), ask()).into();
+        assert!(BTreeSet::from(applied).len() < applied.len(), "{applied:?}");
     });
 }
