@@ -270,6 +270,7 @@ impl Brokers {
     fn end_session(&mut self, broker: i32) {
         self.sessions.end(broker);
         self.impairments.progress.remove(&broker);
+        self.removals.passed_over.remove(&broker);
         self.detector.on_session_ended(broker);
     }
 

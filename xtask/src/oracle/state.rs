@@ -1,7 +1,7 @@
 //! The metadata that a sequence has created, replayed from masked records. The generator uses it to
 //! make valid requests. It shares no code with the controller under test.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -37,6 +37,8 @@ pub(super) struct State {
     entities: BTreeMap<String, Value>,
     /// The `min.insync.replicas` of the properties file.
     pub static_min_isr: usize,
+    /// The registered brokers that have led a partition of several replicas as its only ISR member.
+    pub lone_leaders: BTreeSet<i64>,
 }
 
 impl State {
@@ -108,6 +110,20 @@ impl State {
     }
 
     pub(super) fn apply(&mut self, record: &Value) {
+        self.change(record);
+        if record["type"] == "UnregisterBroker" {
+            self.lone_leaders.remove(&record["brokerId"].int());
+        }
+        let changed = self.get(&entity(record));
+        if let [only] = changed["isr"].list()
+            && *only == changed["leader"]
+            && changed["replicas"].list().len() > 1
+        {
+            self.lone_leaders.insert(only.int());
+        }
+    }
+
+    fn change(&mut self, record: &Value) {
         let (name, kind) = (entity(record), record["type"].text());
         if kind == "PartitionChange" && self.joins_below_min_isr(self.get(&name), &record["isr"]) {
             self.entities.entry(name.clone()).and_modify(|it| it["isCatchingUp"] = true.into());

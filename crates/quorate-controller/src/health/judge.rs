@@ -56,8 +56,8 @@ impl<'a> Judge<'a> {
     pub(crate) fn condition(&self, broker: &Broker) -> Condition {
         let own = self.by_own_evidence(broker);
         match own {
-            Condition::Fit | Condition::Unstable if self.is_alone(broker.id()) => Condition::Alone,
-            Condition::Behind if self.is_alone(broker.id()) => Condition::AloneBehind,
+            Condition::Fit | Condition::Unstable if self.is_alone(broker) => Condition::Alone,
+            Condition::Behind if self.is_alone(broker) => Condition::AloneBehind,
             _ => own,
         }
     }
@@ -72,17 +72,19 @@ impl<'a> Judge<'a> {
 
     /// Unlike the finding `isolated-leader`, this needs no history: a doubt is enough not to rely on
     /// a broker, and a new controller must have it too.
-    fn is_alone(&self, leader: i32) -> bool {
-        let Some(own) = self.census.broker(leader).filter(|own| own.alone.count > 0) else {
+    fn is_alone(&self, leader: &Broker) -> bool {
+        let Some(own) = self.census.broker(leader.id()) else { return false };
+        // The counts can be older than a restart.
+        if own.alone.count == 0 || own.epoch != leader.epoch() {
             return false;
-        };
+        }
         // The only follower of a partition is as likely to be at fault, and may need a restart.
         let needed = if own.lacks_two_followers { 1 } else { 2 };
         // A follower whose first heartbeat is still to come may work too.
         let may_work = |(_, condition): &(i32, Condition)| {
             condition.permits(Permission::Accuse) || !condition.permits(Permission::Decide)
         };
-        self.lost_followers(leader).filter(may_work).count() >= needed
+        self.lost_followers(leader.id()).filter(may_work).count() >= needed
     }
 
     /// Returns the condition without regard to the broker's followers.

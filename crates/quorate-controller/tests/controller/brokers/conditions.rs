@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_wire::message::{ElectLeadersRequest, ElectLeadersTopic};
+use quorate_wire::message::{ElectLeadersRequest, ElectLeadersTopic, UnregisterBrokerRequest};
 
 use super::cluster::*;
 use super::impaired::{NONE, cluster, findings, stall};
@@ -102,6 +102,38 @@ fn a_clean_election_passes_over_a_stalled_broker_only_if_another_can_lead() {
             [0, 1, 2].map(|index| cluster.show(index)),
             [first, "leader 2 isr [2]", "leader 2 isr [2, 3]"]
         );
+    }
+}
+
+#[test]
+fn a_new_broker_is_not_passed_over_for_its_predecessor_with_the_same_id() {
+    let cluster = &mut with_no_ops(|_| {});
+    cluster.create(1, vec![partition(&[1, 2, 3], &[1, 2, 3])]);
+    stall(cluster, &[2])(cluster, 35);
+    assert_eq!(conditions(cluster)[1], "stalled");
+    cluster.call(&UnregisterBrokerRequest { broker_id: 2, ..Default::default() });
+    cluster.start(2, false);
+    assert_eq!(cluster.alter(0, &[1, 2, 3]).isr, [1, 2, 3]);
+    cluster.fence(1);
+    assert_eq!(cluster.show(0), "leader 2 isr [2, 3]");
+}
+
+#[test]
+fn a_new_broker_is_not_alone_by_the_counts_of_its_predecessor() {
+    // The replacement falls at each phase of the passes over the partitions and of the ranking.
+    for phase_ms in (0..1000).step_by(100) {
+        let cluster = &mut with_no_ops(|_| {});
+        cluster.create(1, [[1, 2, 3], [2, 3, 4]].map(|ids| partition(&ids, &ids)).into());
+        cluster.pass(3, &ALL);
+        cluster.alter(1, &[2]);
+        cluster.advance(Duration::from_millis(phase_ms));
+        cluster.alter(1, &[2, 3, 4]);
+        cluster.call(&UnregisterBrokerRequest { broker_id: 2, ..Default::default() });
+        cluster.start(2, false);
+        cluster.alter(0, &[1, 2, 3]);
+        cluster.advance(Duration::from_millis(260));
+        cluster.fence(1);
+        assert_eq!(cluster.show(0), "leader 2 isr [2, 3]", "after {phase_ms} ms");
     }
 }
 
@@ -335,8 +367,7 @@ fn a_reassignment_to_an_unregistered_broker_is_a_finding() {
     cluster.create(1, vec![moving]);
     cluster.fence(4);
     assert_eq!(findings(cluster), NONE);
-    let request =
-        quorate_wire::message::UnregisterBrokerRequest { broker_id: 4, ..Default::default() };
+    let request = UnregisterBrokerRequest { broker_id: 4, ..Default::default() };
     assert_eq!(cluster.call(&request).error_code, 0);
     assert_eq!(findings(cluster), ["stalled-moves 4"]);
 }
