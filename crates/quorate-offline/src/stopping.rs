@@ -25,6 +25,10 @@ pub struct Impact {
     /// Like `single_copies`, where the other replicas are lost, so that waiting does not help.
     #[doc(hidden)]
     pub lasting_single_copies: u64,
+    /// Those that are already offline or below their minimum ISR, and to which the brokers' replicas
+    /// could return. They do not prevent a stop, because a restart may be their cure.
+    #[doc(hidden)]
+    pub prolonged: Partitions,
     /// Whether the minimum ISR of a partition was unknown.
     pub has_assumed: bool,
 }
@@ -143,13 +147,16 @@ impl Impact {
             let is_in_sync = isr.iter().any(|id| stopping.contains(id));
             // That old ISR can also have a replica that has since been fenced, and has returned.
             let may_be_awaited = is_stuck && replicas.iter().any(is_running_and_stops);
-            if leader == NO_LEADER || !(is_in_sync || may_be_awaited) {
+            let is_affected = leader != NO_LEADER && (is_in_sync || may_be_awaited);
+            let has_copy =
+                |id: &i32| stopping.contains(id) && !is_replica_lost(metadata, partition, *id);
+            if !is_affected && !replicas.iter().any(has_copy) {
                 continue;
             }
             let topic = metadata.topic(id.topic).map_or("", |it| it.name());
             // The guess protects the usual setting, and lets one broker of a healthy cluster stop.
             let in_file = || {
-                impact.has_assumed |= in_file.is_none();
+                impact.has_assumed |= is_affected && in_file.is_none();
                 in_file.unwrap_or(if replicas.len() > 2 { 2 } else { 1 })
             };
             let min_isr = min_isr(metadata, topic, replicas, in_file).min(replicas.len());
@@ -171,6 +178,12 @@ impl Impact {
                     stalled_leader: is_stuck.then_some(leader),
                 }));
             };
+            if !is_affected {
+                if leader == NO_LEADER || isr.len() < min_isr {
+                    add(&mut impact.prolonged);
+                }
+                continue;
+            }
             if is_in_sync && others < min_isr {
                 add(&mut impact.unavoidable);
             }

@@ -262,6 +262,23 @@ fn can_stop_separates_missing_replicas_from_lagging_ones() {
     );
 }
 
+#[test]
+fn can_stop_warns_of_partitions_that_already_wait_for_the_broker() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, _brokers) = one_voter(&dir, "min.insync.replicas=2");
+    let mut third = FakeBroker::start(&cluster, 13).unwrap();
+    let _fetchers = [11, 12, 13].map(|id| fetch_as(&cluster, id));
+    create(&cluster, "three", &[&[11, 12, 13]]);
+    create(&cluster, "two", &[&[11, 13]]);
+    create(&cluster, "one", &[&[13]]);
+    let (_, warnings) = can_stop(&cluster, "13");
+    assert!(!warnings.contains("prolong"), "{warnings}");
+    third.leave(false).unwrap();
+    let (counts, warnings) = can_stop(&cluster, "13");
+    assert_eq!(counts, json!([0, 0, 0]));
+    assert!(warnings.contains("the stop can prolong the outage of 2 partitions;"), "{warnings}");
+}
+
 /// Replaces a broker's heartbeats by ones that report an offset which never changes.
 fn stall(cluster: &ProcessCluster, id: i32, broker: &mut FakeBroker) -> Task {
     Task::stop_all(broker.heartbeats().take()).unwrap();

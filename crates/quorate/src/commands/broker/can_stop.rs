@@ -262,6 +262,15 @@ fn assumptions(impact: &Impact) -> Vec<String> {
             count(single_copies, "partition")
         ));
     }
+    if let Some(first) = impact.prolonged.partitions.first() {
+        warnings.push(format!(
+            "the stop can prolong the outage of {}; for example, {}-{} is already offline or \
+             below its minimum ISR, and has a replica on a broker that would stop",
+            count(impact.prolonged.count, "partition"),
+            first.topic,
+            first.partition
+        ));
+    }
     if impact.has_assumed {
         warnings.push(
             "neither the topics nor the cluster default set min.insync.replicas, so 2 is assumed \

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_offline::stopping::Impact;
+use quorate_offline::stopping::{Affected, Impact};
 
 use super::truth::BrokerTruth;
 use super::{APPROVALS, Run};
@@ -30,10 +30,16 @@ pub(super) struct Approval {
 impl Cluster {
     pub(super) fn on_approval(&mut self, run: &mut Run, broker: usize, impact: &Impact) {
         let model = self.timeline.latest();
-        let announced = impact.unavoidable.partitions.iter();
-        let announced =
-            announced.filter_map(|own| Some((model.topic_id(&own.topic)?, own.partition)));
-        let announced = BTreeSet::from_iter(announced);
+        let key_of = |own: &Affected| Some((model.topic_id(&own.topic)?, own.partition));
+        let mut announced =
+            BTreeSet::from_iter(impact.unavoidable.partitions.iter().filter_map(key_of));
+        // A fenced leader that has not learned of its fencing can still take writes for a moment.
+        let is_below_minimum = |key: &PartitionKey| {
+            let isr = &model.partitions[key].isr;
+            !isr.contains(&broker_id(broker)) && isr.len() < model.min_isr(*key)
+        };
+        let prolonged = impact.prolonged.partitions.iter().filter_map(key_of);
+        announced.extend(prolonged.filter(is_below_minimum));
         // Another broker's older fault can still end the writes of a partition that has no replica
         // here. No refusal would have prevented that.
         let hosted = model.partitions.iter();
