@@ -54,7 +54,8 @@ pub(crate) struct Machine<M> {
     pub(crate) found_synced: Option<(Micros, Vec<u8>)>,
     /// A start is under way.
     pub(crate) is_starting: bool,
-    /// Whether the last process that ended closed its store with an exact committed offset.
+    /// Whether the last process that ended closed its store with an exact committed offset. It
+    /// is false after a failed start.
     pub(crate) stopped_cleanly: bool,
 }
 

@@ -173,7 +173,10 @@ impl<W: Workload> World<'_, W> {
         let machine = &self.machines[node];
         let directory = match opened {
             Ok(directory) => directory,
-            Err(_) if failures > 0 => {
+            Err(error) if failures > 0 => {
+                self.note(node, || format!("does not start: {error}"));
+                // The attempt may have cleared the mark of a clean stop, like any other run.
+                self.machines[node].stopped_cleanly = false;
                 // Its disk is still full, or not well. Somebody tries again.
                 self.reboot_if_aborted(node);
                 return self.start_in(node, SECOND);
