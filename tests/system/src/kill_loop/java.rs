@@ -95,7 +95,7 @@ fn truncate_with_kafka(cluster: &mut ProcessCluster, java: &NodeSpec) -> Result<
         let has_started =
             fs::read_to_string(cluster.node(SHARED)?.log())?.contains("Kafka Server started");
         let now = cluster.describe()?.filter(|_| has_started);
-        if !now.is_some_and(|now| now.log_ends == [now.high_watermark; 3]) {
+        if now.is_none_or(|now| now.log_ends != [now.high_watermark; 3]) {
             return Ok(None);
         }
         cluster.kill_all();
