@@ -180,18 +180,36 @@ impl<S: Service, F: FileSystem> Worker<S, F> {
             self.applied.send_if_modified(|at| std::mem::replace(at, position) != position);
             // Responses that the task released do not wait for the next request to be handled.
             self.send_actions();
-            self.poll_service(now);
+            self.serve_after_task(now);
             self.send_actions();
             self.meters.apply.end(self.clock.now());
         }
     }
 
-    /// Runs the service until it has no work at `now`, when the task began, or for one round.
-    fn poll_service(&mut self, now: Instant) {
+    fn serve_after_task(&mut self, began: Instant) {
+        let ended = self.clock.now();
+        let round = ended.since(began) / TASK_TO_ROUND;
+        if round <= ROUND {
+            return self.poll_service(began, ROUND);
+        }
+        self.meters.slow_task.record(ended, ended.since(began));
+        // The requests that arrived during a slow task must not wait for the next one too. But a
+        // service that has lost the leadership should know that before it responds.
+        let mut state = self.shared.lock();
+        let mut delivered_at = began;
+        if !state.queue.has_leader_change() {
+            delivered_at = self.clock.now();
+            state.queue.deliver(self.applier.state_machine_mut());
+        }
+        drop(state);
+        self.poll_service(delivered_at, round);
+    }
+
+    /// Runs the service until it has no work at `now`, when it got its inputs, or for one round.
+    fn poll_service(&mut self, now: Instant, round: Duration) {
         let mut until = None;
         while self.applier.state_machine().deadline().is_some_and(|at| at <= now) {
             let began = self.clock.now();
-            let round = ROUND.max(began.since(now) / TASK_TO_ROUND);
             if began >= *until.get_or_insert(began + round) {
                 return;
             }

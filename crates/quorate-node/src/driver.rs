@@ -296,9 +296,11 @@ impl DriverThread {
     /// Passes in the apply thread's progress, which changes without a wake-up.
     fn observe_applier(&mut self, now: Instant) {
         let round_age = self.meters.service.task_age(now).unwrap_or_default();
+        let task_age = self.apply_task_age(now).unwrap_or_default();
         self.driver.on_apply_activity(ApplyActivity {
-            task_age: self.apply_task_age(now).unwrap_or_default(),
+            task_age,
             round_age,
+            previous_task: self.meters.slow_task.before(now, task_age),
             in_service: self.meters.service.total() + round_age,
             has_replay_failed: self.meters.has_replay_failed.load(Ordering::Relaxed),
         });

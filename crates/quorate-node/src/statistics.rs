@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_admin::{Evidence, Voters};
@@ -75,6 +76,33 @@ pub(crate) struct Meters {
     pub(crate) apply: Busy,
     /// The part of `apply` that is spent in rounds of the service.
     pub(crate) service: Busy,
+    pub(crate) slow_task: SlowTask,
+}
+
+/// The end and the duration of the apply thread's last slow task.
+#[derive(Debug, Default)]
+pub(crate) struct SlowTask(Mutex<(Instant, Duration)>);
+
+impl SlowTask {
+    /// Another task follows directly if it begins within the duration divided by this. Between two
+    /// slow batches, a leader serves requests and waits for their commit.
+    const DURATION_TO_GAP: u32 = 10;
+
+    pub(crate) fn record(&self, ended: Instant, duration: Duration) {
+        // A short task in that gap must not hide the slow one.
+        if duration >= self.before(ended, Duration::ZERO) {
+            *self.0.lock().unwrap_or_else(PoisonError::into_inner) = (ended, duration);
+        }
+    }
+
+    /// Returns the duration if the current task followed directly, and otherwise zero.
+    pub(crate) fn before(&self, now: Instant, task_age: Duration) -> Duration {
+        let (ended, duration) = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match now.since(ended).checked_sub(task_age) {
+            Some(gap) if gap <= duration / Self::DURATION_TO_GAP => duration,
+            _ => Duration::ZERO,
+        }
+    }
 }
 
 /// The working time of one thread.
@@ -110,4 +138,23 @@ impl Busy {
 
 fn nanos(at: Instant) -> u64 {
     u64::try_from(at.since_start().as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_task_counts_only_for_the_one_that_follows_directly() {
+        let (slow, ms) = (SlowTask::default(), Duration::from_millis);
+        let at = |time| Instant::from_start(ms(time));
+        slow.record(at(3000), ms(2000));
+        assert_eq!(slow.before(at(3001), ms(2001)), ms(0), "the task itself");
+        slow.record(at(3050), ms(40));
+        assert_eq!(slow.before(at(3100), ms(0)), ms(2000));
+        assert_eq!(slow.before(at(9200), ms(6000)), ms(2000));
+        assert_eq!(slow.before(at(9201), ms(6000)), ms(0));
+        slow.record(at(3500), ms(400));
+        assert_eq!(slow.before(at(3600), ms(100)), ms(400));
+    }
 }

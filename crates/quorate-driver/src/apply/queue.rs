@@ -115,6 +115,12 @@ impl ApplyQueue {
             || self.position < self.readable
     }
 
+    /// Whether the state machine has yet to learn of a change of the leader.
+    #[doc(hidden)]
+    pub fn has_leader_change(&self) -> bool {
+        !self.leaders.is_empty()
+    }
+
     /// Moves the queued service inputs to their host. Call it before selecting each task, and
     /// [poll](ServiceHost::poll) the host after the task.
     pub fn deliver<S: Service>(&mut self, host: &mut ServiceHost<S>) {

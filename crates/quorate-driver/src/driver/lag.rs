@@ -34,6 +34,8 @@ pub struct ApplyActivity {
     pub task_age: Duration,
     /// The part of that time which belongs to the service's current round.
     pub round_age: Duration,
+    /// The duration of a slow task that ended just before this one began, or just now.
+    pub previous_task: Duration,
     /// The total time in rounds of the service, including the current one.
     pub in_service: Duration,
     /// Whether the service cannot replay the log.
@@ -60,9 +62,9 @@ pub(super) struct Lag {
     search: Search,
     next_round_at: Instant,
     handovers: Handovers,
-    /// The epoch that this node leads, and the time at which that began.
+    /// The epoch that this node leads, and the time since which it has led without a delay.
     leading: Option<(Epoch, Instant)>,
-    /// Whether it has led for the limit, and was then without a delay.
+    /// Whether that time has reached the limit in this epoch.
     has_kept_up: bool,
 }
 
@@ -145,9 +147,17 @@ impl Lag {
         if self.leading.map(|(led, _)| led) != epoch {
             (self.leading, self.has_kept_up) = (epoch.map(|epoch| (epoch, now)), false);
         }
-        self.has_kept_up = self.has_kept_up
-            || self.leading.is_some_and(|(_, since)| now.since(since) >= self.limit)
-                && self.delay(now) < self.limit / HYSTERESIS;
+        if self.has_kept_up {
+            return;
+        }
+        // A pause between two slow tasks is not enough, because every node can have such tasks.
+        let is_delayed = self.delay(now) >= self.limit / HYSTERESIS;
+        if let Some((_, since)) = &mut self.leading {
+            if is_delayed {
+                *since = now;
+            }
+            self.has_kept_up = now.since(*since) >= self.limit;
+        }
     }
 
     pub(super) fn on_response(
@@ -177,14 +187,16 @@ impl Lag {
         }
     }
 
-    /// The time for which the oldest committed batch or the current task has waited for the state
+    /// The time for which the oldest committed batch or a request may have waited for the state
     /// machine. The service's rounds do not count, unless a single one is very long.
     fn delay(&self, now: Instant) -> Duration {
-        let ApplyActivity { task_age, round_age, in_service, .. } = self.activity;
+        let ApplyActivity { task_age, round_age, previous_task, in_service, .. } = self.activity;
         let backlog = self.marks.front().map_or(Duration::ZERO, |mark| {
             now.since(mark.at).saturating_sub(in_service.saturating_sub(mark.in_service))
         });
-        backlog.max(task_age.saturating_sub(round_age)).max(round_age / ROUND_FACTOR)
+        // A forwarded write can wait for two tasks: behind its node's last request, then in its own.
+        let in_tasks = previous_task + task_age.saturating_sub(round_age);
+        backlog.max(in_tasks).max(round_age / ROUND_FACTOR)
     }
 
     fn judge(&self, now: Instant, voter: &DescribeApplyResponse) -> Verdict {
@@ -392,6 +404,21 @@ mod tests {
             lag.observe_leadership(at(healthy_ms + 3000), Some(Epoch(1)));
             assert_eq!(lag.judge(at(healthy_ms + 3000), &voter), verdict);
         }
+    }
+
+    #[test]
+    fn slow_tasks_in_a_row_add_up_and_a_pause_between_them_is_not_keeping_up() {
+        let (mut lag, seconds) = (lag(), Duration::from_secs);
+        lag.observe_leadership(at(0), Some(Epoch(1)));
+        lag.activity.task_age = seconds(2);
+        lag.observe_leadership(at(2000), Some(Epoch(1)));
+        lag.activity.task_age = Duration::ZERO;
+        lag.observe_leadership(at(4900), Some(Epoch(1)));
+        (lag.activity.previous_task, lag.activity.task_age) = (seconds(2), seconds(1));
+        let mut voter = voter(0);
+        assert_eq!(lag.judge(at(8000), &voter), Verdict::Successor);
+        voter.recent_handovers = 1;
+        assert_eq!(lag.judge(at(8000), &voter), Verdict::BackingOff);
     }
 
     #[test]

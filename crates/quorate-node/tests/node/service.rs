@@ -1,6 +1,7 @@
 //! A small service on real sockets.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicI16, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -142,13 +143,14 @@ fn a_service_calls_the_leader_and_the_replica_and_fails_held_responses() {
 /// that were applied before it, in place of the error code.
 #[derive(Default)]
 struct Slow {
-    applied: i16,
+    /// The number of batches that it has begun to apply.
+    begun: Arc<AtomicI16>,
 }
 
 impl StateMachine for Slow {
     fn apply(&mut self, _: &CommittedBatch) {
+        self.begun.fetch_add(1, SeqCst);
         thread::sleep(Duration::from_millis(300));
-        self.applied += 1;
     }
 
     fn leader_changed(&mut self, _: &Leadership) {}
@@ -168,7 +170,8 @@ impl Service for Slow {
         // One request outlasts the shortest round.
         let began = Instant::now();
         while began.elapsed() < Duration::from_micros(500) {}
-        let response = EnvelopeResponse { error_code: self.applied, ..Default::default() };
+        let response =
+            EnvelopeResponse { error_code: self.begun.load(SeqCst), ..Default::default() };
         cx.reply(id, request.response_format().encode(&response).unwrap());
     }
 }
@@ -178,13 +181,24 @@ fn requests_do_not_take_turns_with_the_batches_of_a_slow_state_machine() {
     run(async {
         let mut cluster =
             LocalCluster::new(1).configure(|config| config.core.max_batch_bytes = 2 * CHUNK);
-        cluster
-            .start_with(1, |dir, config| Node::builder(dir, config).start_service(Slow::default()));
+        let slow = Slow::default();
+        let begun = slow.begun.clone();
+        cluster.start_with(1, |dir, config| Node::builder(dir, config).start_service(slow));
         cluster.settled().await;
-        write(&cluster, 1, vec![0; 20 * CHUNK]).await;
+        write(&cluster, 1, vec![0; 30 * CHUNK]).await;
         while write(&cluster, 1, "").await == 0 {}
         let ask = || write(&cluster, 1, "");
         let applied: [i16; 6] = tokio::join!(ask(), ask(), ask(), ask(), ask(), ask()).into();
         assert!(BTreeSet::from(applied).len() < applied.len(), "{applied:?}");
+        // A request is served directly after the batch during which it arrives. On a busy machine,
+        // it can arrive late, so the test tries until the backlog ends.
+        loop {
+            let last = begun.load(SeqCst);
+            assert!(last < 28, "each request waits for a further batch");
+            until(|| begun.load(SeqCst) > last).await;
+            if ask().await == last + 1 {
+                break;
+            }
+        }
     });
 }

@@ -18,6 +18,8 @@ enum Fault {
     Apply,
     /// Each command takes a second, so that no single call looks blocked.
     SlowApply,
+    /// Each command takes two seconds, which is still below the limit for a handover.
+    SlowerApply,
     Commit,
     Snapshot,
     Iterator,
@@ -35,7 +37,11 @@ impl Gate {
     }
 
     fn pass(&self, fault: Fault) {
-        let pauses = if fault == Fault::SlowApply { 20 } else { usize::MAX };
+        let pauses = match fault {
+            Fault::SlowApply => 20,
+            Fault::SlowerApply => 40,
+            _ => usize::MAX,
+        };
         for _ in (0..pauses).take_while(|_| *self.0.0.lock().unwrap() == Some(fault)) {
             self.0.1.store(true, SeqCst);
             thread::sleep(Duration::from_millis(50));
@@ -57,6 +63,7 @@ impl App for Count {
     fn apply(&mut self, _: &Context, _: String) -> Result<u64> {
         self.1.pass(Fault::Apply);
         self.1.pass(Fault::SlowApply);
+        self.1.pass(Fault::SlowerApply);
         self.0 += 1;
         Ok(self.0)
     }
@@ -141,6 +148,25 @@ async fn a_blocked_leader_hands_over() {
         });
     }
     cases.join_all().await;
+}
+
+/// The writer waits for the leader's application, so no backlog builds up there.
+#[tokio::test]
+async fn a_leader_whose_slow_batches_hold_the_writers_back_hands_over() {
+    let (cluster, gate) = cluster(1 << 30).await;
+    let leader = cluster.leader().await.unwrap();
+    let follower = cluster.node(leader % 3 + 1);
+    let first = add(&follower).await;
+    eventually(|| cluster.node(leader).status().applied >= follower.status().applied).await;
+    gate(leader).set(Some(Fault::SlowerApply));
+    add(&follower).await;
+    gate(leader).reached().await;
+    while follower.status().leader == Some(leader) {
+        // The next write must not reach the leader before it has begun this batch.
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        assert!(add(&follower).await < first + 15, "the slow leader stays");
+    }
+    gate(leader).set(None);
 }
 
 #[tokio::test]
