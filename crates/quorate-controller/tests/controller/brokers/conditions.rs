@@ -331,6 +331,17 @@ fn one_of_three_copies_is_counted_but_not_one_of_two() {
     assert_eq!(health(cluster).single_copy.unwrap().count, 0, "under-min-isr reports it");
 }
 
+/// Kafka 4.4.0 resigns at the ISR change.
+#[test]
+fn spaces_around_a_minimum_isr_are_ignored() {
+    let cluster = &mut Cluster::new();
+    cluster.create(1, vec![partition(&[1, 2, 3], &[1, 2, 3])]);
+    let set = cluster.call(&crate::admin::configs::edits(2, "t", &["min.insync.replicas= 3 "]));
+    assert_eq!(set.responses[0].error_code, 0);
+    assert_eq!(cluster.alter(0, &[1, 2]).isr, [1, 2]);
+    assert_eq!(health(cluster).under_min_isr.unwrap().examples, ["t-0"]);
+}
+
 #[test]
 fn a_minimum_that_only_the_brokers_files_can_have_is_unknown() {
     let cluster = &mut Cluster::with(22, false, |_| {});
