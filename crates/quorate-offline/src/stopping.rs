@@ -25,8 +25,8 @@ pub struct Impact {
     /// Like `single_copies`, where the other replicas are lost, so that waiting does not help.
     #[doc(hidden)]
     pub lasting_single_copies: u64,
-    /// Those that are already offline or below their minimum ISR, and to which the brokers' replicas
-    /// could return. They do not prevent a stop, because a restart may be their cure.
+    /// Those that are already offline or have too few working in-sync replicas, and to which the
+    /// brokers' replicas could return. They do not prevent a stop, because a restart may be their cure.
     #[doc(hidden)]
     pub prolonged: Partitions,
     /// Whether the minimum ISR of a partition was unknown.
@@ -179,7 +179,9 @@ impl Impact {
                 }));
             };
             if !is_affected {
-                if leader == NO_LEADER || isr.len() < min_isr {
+                // A stalled leader can still take writes, but only until it fails or is fenced.
+                let working = isr.iter().filter(|id| stays(id)).count();
+                if leader == NO_LEADER || working < min_isr {
                     add(&mut impact.prolonged);
                 }
                 continue;

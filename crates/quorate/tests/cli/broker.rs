@@ -295,6 +295,25 @@ fn stall(cluster: &ProcessCluster, id: i32, broker: &mut FakeBroker) -> Task {
 }
 
 #[test]
+#[ignore = "slow; the gate runs it"]
+fn can_stop_warns_of_partitions_that_reach_their_minimum_only_with_a_stalled_broker() {
+    let dir = tempfile::tempdir().unwrap();
+    let properties = "replica.lag.time.max.ms=6000\nmin.insync.replicas=2";
+    let (cluster, [mut first, _second]) = one_voter(&dir, properties);
+    let mut third = FakeBroker::start(&cluster, 13).unwrap();
+    let _fetchers = [11, 12, 13].map(|id| fetch_as(&cluster, id));
+    create(&cluster, "led", &[&[11, 12, 13]]);
+    third.leave(false).unwrap();
+    let (_, warnings) = can_stop(&cluster, "13");
+    assert!(!warnings.contains("prolong"), "{warnings}");
+    let _stall = stall(&cluster, 11, &mut first);
+    wait_until("the stall", || object(&cluster, "list")["brokers"][0]["condition"] == "stalled");
+    let (counts, warnings) = can_stop(&cluster, "13");
+    assert_eq!(counts, json!([0, 0, 0]));
+    assert!(warnings.contains("the stop can prolong the outage of 1 partition;"), "{warnings}");
+}
+
+#[test]
 fn a_stalled_broker_is_no_copy_and_no_receiver_but_can_stop() {
     let dir = tempfile::tempdir().unwrap();
     let (cluster, [mut first, _second]) = one_voter(&dir, "replica.lag.time.max.ms=6000");

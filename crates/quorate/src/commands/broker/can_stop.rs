@@ -265,7 +265,8 @@ fn assumptions(impact: &Impact) -> Vec<String> {
     if let Some(first) = impact.prolonged.partitions.first() {
         warnings.push(format!(
             "the stop can prolong the outage of {}; for example, {}-{} is already offline or \
-             below its minimum ISR, and has a replica on a broker that would stop",
+             has fewer working in-sync replicas than its minimum, and has a replica on a broker \
+             that would stop",
             count(impact.prolonged.count, "partition"),
             first.topic,
             first.partition

@@ -33,10 +33,12 @@ impl Cluster {
         let key_of = |own: &Affected| Some((model.topic_id(&own.topic)?, own.partition));
         let mut announced =
             BTreeSet::from_iter(impact.unavoidable.partitions.iter().filter_map(key_of));
-        // A fenced leader that has not learned of its fencing can still take writes for a moment.
+        // A leader that has stalled, or has not learned of its fencing, can take writes for a while.
+        let keeps_up = |id: &&i32| run.truth.brokers[broker_index(**id)].far_behind.since.is_none();
         let is_below_minimum = |key: &PartitionKey| {
             let isr = &model.partitions[key].isr;
-            !isr.contains(&broker_id(broker)) && isr.len() < model.min_isr(*key)
+            !isr.contains(&broker_id(broker))
+                && isr.iter().filter(keeps_up).count() < model.min_isr(*key)
         };
         let prolonged = impact.prolonged.partitions.iter().filter_map(key_of);
         announced.extend(prolonged.filter(is_below_minimum));
