@@ -146,7 +146,8 @@ mod tests {
 
     #[test]
     fn a_slow_task_counts_only_for_the_one_that_follows_directly() {
-        let (slow, ms) = (SlowTask::default(), Duration::from_millis);
+        let slow = SlowTask::default();
+        let ms = Duration::from_millis;
         let at = |time| Instant::from_start(ms(time));
         slow.record(at(3000), ms(2000));
         assert_eq!(slow.before(at(3001), ms(2001)), ms(0), "the task itself");

@@ -398,15 +398,17 @@ const RULES: &[Rule] = &[
     }),
     // Of the conditions, only `alone` needs no timeout. A periodic ranking notices it, so the
     // difference depends on timing.
-    rule("A clean election can pass over an in-sync replica", |it| {
-        let (before, passed_over) = (it.before("partition"), it.after(0, "leader"));
-        it.differs_only_in("partition", &["leader"])
-            && !it.is(ElectLeaders)
+    rule("A clean election can pass over an in-sync replica", |case| {
+        let before = case.before("partition");
+        let passed_over = case.after(0, "leader");
+        let elected = case.after(1, "leader");
+        case.differs_only_in("partition", &["leader"])
+            && !case.is(ElectLeaders)
             && *passed_over != before["leader"]
-            && it.state.lone_leaders.contains(&passed_over.int())
-            && *it.after(1, "leader") != before["leader"]
-            && before["isr"].list().contains(it.after(1, "leader"))
-            && it.has_safe_leader()
+            && case.state.lone_leaders.contains(&passed_over.int())
+            && *elected != before["leader"]
+            && before["isr"].list().contains(elected)
+            && case.has_safe_leader()
     }),
     rule("A lost copy is not in the ISR or the ELR", |it| it.disqualifies(|id| it.is_lost(id, 1))),
     rule("A replica that moves from a lost directory to another one counts as empty", |it| {
