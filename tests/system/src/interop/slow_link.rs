@@ -4,8 +4,9 @@
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
+use quorate_testkit::logs::Log;
 use quorate_testkit::{
-    NO_IDLE_WRITES, NO_SNAPSHOTS, NodeSpec, Probe, Release, SMALL_JVM, SlowLink, TIMEOUT,
+    End, NO_IDLE_WRITES, NO_SNAPSHOTS, NodeSpec, Probe, Release, SMALL_JVM, SlowLink, TIMEOUT,
     matching_lines, wait_for,
 };
 
@@ -43,6 +44,14 @@ fn run(stage: &Stage, release: &Release) -> Result<String> {
     cluster.start(2)?;
     wait_for("a backlog of 2 MB", TIMEOUT, || {
         Ok(cluster.describe()?.filter(|now| now.high_watermark > 210))
+    })?;
+    // A leader sends records before it writes them. Node 2 does not campaign, so it would block
+    // the next election if it ended with the longer log.
+    cluster.end(2, End::Kill)?;
+    let follower_end = Log::load(&cluster.node(2)?.log_dir())?.end();
+    let leader_dir = cluster.node(1)?.log_dir();
+    wait_for("the leader to write what it has sent", TIMEOUT, || {
+        Ok((Log::load(&leader_dir)?.end() >= follower_end).then_some(()))
     })?;
     cluster.kill_all();
 
