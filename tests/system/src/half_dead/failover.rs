@@ -150,9 +150,11 @@ fn check_no_reaction(site: &mut Site) -> Result<String> {
             matching_lines(&node.log(), |line| reactions.iter().any(|it| line.contains(it)))?;
         ensure!(lines.is_empty(), "{} has logged {lines:?}", node.name());
     }
-    let alerts = r#"ALERTS{alertstate="firing",alertname=~"Quorate(Finding|ImpairedBroker)"}"#;
-    let fired = site.prometheus.values(&format!("max_over_time({alerts}[1h])"))?;
-    ensure!(fired.is_empty(), "{} alerts have fired", fired.len());
+    for name in ["QuorateFinding", "QuorateImpairedBroker"] {
+        let alerts = format!(r#"ALERTS{{alertstate="firing",alertname="{name}"}}"#);
+        let fired = site.prometheus.values(&format!("max_over_time({alerts}[1h])"))?;
+        ensure!(fired.is_empty(), "{name} has fired {} times", fired.len());
+    }
     // These are wrong even if they end before an alert fires.
     let blaming = r#"quorate_finding{code=~"unstable-broker|isolated-leader"}"#;
     let blamed = site.prometheus.values(&format!("max_over_time({blaming}[1h])"))?;
