@@ -12,6 +12,7 @@ mod decisions;
 mod deliberate;
 mod generate;
 mod mask;
+mod padding;
 mod pair;
 mod placement;
 mod report;
@@ -104,7 +105,10 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         }
         match configuration {
             _ if options.replay => Ok(String::new()),
-            Configuration::Plain => placement::check(&mut pair),
+            Configuration::Plain => {
+                padding::check(&mut pair)?;
+                placement::check(&mut pair)
+            }
             Configuration::Secured => batches::check(&mut pair),
         }
     };

@@ -88,15 +88,7 @@ pub(super) const FORWARDED: &[ApiKey] = &[
 /// at each registration of that broker, or failure of that directory.
 ///
 /// Kafka also never responds to an AlterConfigs that repeats a name among resources of unknown types.
-/// And it stores a `min.insync.replicas` with surrounding spaces, but resigns whenever it reads that.
 pub(super) fn corrupts_java(call: &Call, state: &State) -> bool {
-    let mut configs = call.body.all("configs").into_iter().flat_map(View::list);
-    let is_padded_number = |text: &str| text != text.trim() && text.trim().parse::<i32>().is_ok();
-    if configs.any(|config| {
-        config["name"] == "min.insync.replicas" && is_padded_number(config["value"].text())
-    }) {
-        return true;
-    }
     let any = |test: fn(&Value) -> bool| state.all("partition").into_iter().any(test);
     let has_elr = || any(|it| !it["eligibleLeaderReplicas"].list().is_empty());
     match call.api {

@@ -13,7 +13,7 @@ use super::controller::Controller;
 use super::decisions::{self, BEGIN, END, LOGGER};
 use super::generate::{corrupts_java, feature_update};
 use super::reset::reset;
-use super::{OLDEST, View};
+use super::{OLDEST, View, padding};
 
 /// No timer may write a record during a run.
 const PROPERTIES: &str = "controller.quorum.append.linger.ms=0
@@ -163,6 +163,10 @@ impl Pair {
         if wrote("Token") {
             // A token that expires now is still valid in this millisecond.
             std::thread::sleep(Duration::from_millis(2));
+        }
+        // Different metadata ends the sequence, and the reset then deletes the topic.
+        if wrote("Config") && !verdict.has_diverged {
+            padding::remove(self)?;
         }
         Ok(verdict)
     }
