@@ -57,6 +57,7 @@ public final class ControllerServer {
     private static final Logger LOG = LoggerFactory.getLogger(ControllerServer.class);
     private static final int TIMEOUT_MS = 120_000;
     private static final int POLL_MS = 20;
+    private static final Object SPAWN_LOCK = new Object();
     private static List<String> command;
 
     private final SharedServer shared;
@@ -86,8 +87,12 @@ public final class ControllerServer {
         var words = new ArrayList<>(command);
         words.add(writeProperties().toString());
         output = Files.createTempFile("controller", ".log");
-        process = new ProcessBuilder(words)
-            .redirectErrorStream(true).redirectOutput(output.toFile()).start();
+        // A child holds copies of all reserved sockets until start() returns. Without the lock,
+        // another controller's child could accept the connection that shows this one to be up.
+        synchronized (SPAWN_LOCK) {
+            process = new ProcessBuilder(words)
+                .redirectErrorStream(true).redirectOutput(output.toFile()).start();
+        }
         for (int waited = 0; process.isAlive() && waited < TIMEOUT_MS; waited += POLL_MS) {
             try {
                 new Socket("localhost", port.join()).close();
