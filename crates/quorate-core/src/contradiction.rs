@@ -220,11 +220,17 @@ impl Replica {
         }
     }
 
-    /// Stops probing a leader once this replica follows a later one, which it compares in turn.
-    pub(crate) fn end_leader_probe(&mut self) {
-        self.dispute.refusal.take_if(|refusal| {
-            matches!(refusal, Refusal::Unidentified { fault, .. } if fault.epoch < self.epoch)
-        });
+    /// Stops probing a node that leads again in a later epoch, because it is compared again.
+    ///
+    /// Any other later leader waits for one more probe. It may have only a snapshot to offer, which
+    /// this replica refuses until the probe's proof has removed the stored contradiction.
+    pub(crate) fn end_leader_probe(&mut self, leader: NodeId) {
+        if let Some(Refusal::Unidentified { fault, .. }) = &self.dispute.refusal
+            && fault.leader == leader
+            && fault.epoch < self.epoch
+        {
+            self.dispute.refusal = None;
+        }
     }
 
     /// Sends the identity probe for a contradicting leader, unless one is in flight.
@@ -249,12 +255,15 @@ impl Replica {
         let Some(Refusal::Unidentified { fault, .. }) = self.dispute.refusal.clone() else {
             return;
         };
+        let has_later_leader = matches!(self.role, Role::Follower(_)) && fault.epoch < self.epoch;
         match outcome {
             Ok(response) if response.error == ErrorCode::INVALID_VOTER_KEY => {
                 // The majority may need this voter, so it must take its own leader's snapshot.
                 self.dispute.stored.take_if(|stored| stored.leader == fault.leader);
                 self.go_on(cx, fault);
             }
+            // The contradiction stays stored, so the later leader must prove its history.
+            _ if has_later_leader => self.dispute.refusal = None,
             Ok(response) if response.error == ErrorCode::NONE => self.halt(cx, fault),
             // Kafka 3.9 has no pre-vote, so it can never be identified.
             Err(

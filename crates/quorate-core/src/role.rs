@@ -131,7 +131,7 @@ impl Replica {
             "epoch {epoch} has the leader {known:?} already, not {leader}"
         );
         self.enter_epoch(epoch);
-        self.end_leader_probe();
+        self.end_leader_probe(leader);
         self.discovery.handovers.remove(&leader);
         // At another address, the node id may be that of another quorum's leader.
         let has_elected = known.is_none()
