@@ -128,6 +128,7 @@ impl Driver<'_> {
         let reply = self.handle_without_output(command);
         assert_eq!(matches!(reply, Reply::Read(_)), self.replica.leading_epoch().is_some());
         if let Reply::Read(ticket) = reply {
+            self.life.may_overlap |= overlaps;
             let (committed, last_request) =
                 (self.life.facts.high_watermark, self.life.last_correlation);
             self.reads.push(Read { ticket, committed, last_request, has_proof: false });

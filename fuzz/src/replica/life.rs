@@ -10,6 +10,7 @@ use quorate_core::io::{
     Timeout, Write, WriteId,
 };
 use quorate_core::message::{FetchOutcome, LogRange, Request, Response};
+use quorate_core::read::MAX_IN_FLIGHT;
 use quorate_core::repair::PROBE_OFFSET;
 use quorate_rpc::client::{Origin, encode_request};
 use quorate_rpc::server::{Decoded, decode_request, encode_response};
@@ -23,6 +24,18 @@ pub(super) struct Sent {
     pub(super) id: CorrelationId,
     pub(super) to: NodeId,
     pub(super) request: Request,
+}
+
+/// A request whose response the replica may still await.
+#[derive(Debug)]
+struct Awaited {
+    id: CorrelationId,
+    to: NodeId,
+    is_fetch: bool,
+    /// Whether it is a BeginQuorumEpoch, which a leader also sends to confirm reads.
+    is_round: bool,
+    /// Whether an overlapping read had asked for a round when it was sent.
+    may_overlap: bool,
 }
 
 /// Whether a request is the probe of a repair, which fetches and acknowledges nothing.
@@ -119,8 +132,10 @@ pub(super) struct Life {
     /// Proposals whose fate is not known.
     pub(super) proposed: BTreeSet<ProposalId>,
     pub(super) sent: VecDeque<Sent>,
-    /// What may still be awaited, with its destination.
-    awaited: Vec<(CorrelationId, NodeId, bool)>,
+    /// Oldest first.
+    awaited: Vec<Awaited>,
+    /// An overlapping read has begun, and its round may not have been sent yet.
+    pub(super) may_overlap: bool,
     /// The epoch that listeners know.
     told: Epoch,
     pub(super) last_correlation: CorrelationId,
@@ -136,6 +151,7 @@ impl Life {
             proposed: BTreeSet::new(),
             sent: VecDeque::new(),
             awaited: Vec::new(),
+            may_overlap: false,
             told: Epoch(0),
             last_correlation: CorrelationId(0),
         }
@@ -182,7 +198,9 @@ impl Life {
                     self.on_request(replica, &request);
                     let is_fetch = matches!(request, Request::Fetch(_) | Request::FetchSnapshot(_))
                         && !is_probe(&request);
-                    self.awaited.push((id, to.id, is_fetch));
+                    let is_round = matches!(request, Request::BeginQuorumEpoch(_));
+                    let may_overlap = self.may_overlap;
+                    self.awaited.push(Awaited { id, to: to.id, is_fetch, is_round, may_overlap });
                     self.sent.push_back(Sent { id, to: to.id, request });
                     if self.sent.len() > MAX_SENT {
                         self.sent.pop_front();
@@ -191,12 +209,16 @@ impl Life {
                 Message::Response { id, response } => self.on_response(id, &response),
             }
         }
+        // The round leaves in the step after the read, unless it waits for a write.
+        if self.facts.durable == self.facts.last_write {
+            self.may_overlap = false;
+        }
         self.deadline = deadline;
         self.check_state(replica, now);
     }
 
     fn is_known(&self, id: CorrelationId) -> bool {
-        self.awaited.iter().any(|(known, ..)| *known == id)
+        self.awaited.iter().any(|request| request.id == id)
     }
 
     fn check_state(&mut self, replica: &Replica, now: Instant) {
@@ -205,11 +227,8 @@ impl Life {
         if let Some((at, why)) = self.deadline {
             assert!(at > now || why == Timeout::Linger, "{why:?} was due and is not done");
         }
-        self.awaited.retain(|(id, ..)| replica.awaits(*id));
-        let fetches = self.awaited.iter().filter(|(.., is_fetch)| *is_fetch).count();
-        assert!(fetches <= 1, "{fetches} Fetches at once");
-        let peers: BTreeSet<NodeId> = self.awaited.iter().map(|(_, to, _)| *to).collect();
-        assert_eq!(peers.len(), self.awaited.len(), "one request at a time to each");
+        self.awaited.retain(|request| replica.awaits(request.id));
+        self.check_requests_in_flight();
         if self.facts.durable == self.facts.last_write {
             // Besides the parked Fetches, one voter change and one new target can wait for a commit.
             let waiting = &self.unanswered;
@@ -218,6 +237,23 @@ impl Life {
             let is_bounded =
                 parked <= self.facts.max_parked + streams && waiting.len() - parked <= 2;
             assert!(is_bounded, "{waiting:?} wait, and for no write");
+        }
+    }
+
+    /// A peer has one request in flight. Only the round of an overlapping read can follow earlier
+    /// rounds (`docs/protocol/reads.md`).
+    fn check_requests_in_flight(&self) {
+        let fetches = self.awaited.iter().filter(|request| request.is_fetch).count();
+        assert!(fetches <= 1, "{fetches} Fetches at once");
+        let mut by_peer: BTreeMap<NodeId, Vec<&Awaited>> = BTreeMap::new();
+        for request in &self.awaited {
+            by_peer.entry(request.to).or_default().push(request);
+        }
+        for requests in by_peer.values().filter(|requests| requests.len() > 1) {
+            let are_rounds = requests.iter().all(|request| request.is_round);
+            let were_requested = requests[1..].iter().all(|request| request.may_overlap);
+            assert!(are_rounds && were_requested, "one request at a time to each: {requests:?}");
+            assert!(requests.len() <= MAX_IN_FLIGHT, "{} rounds in flight", requests.len());
         }
     }
 
