@@ -71,6 +71,8 @@ pub(crate) enum ClientEvent<'a> {
     Response { node: usize, id: ReplyId, frame: Option<Bytes> },
     /// A node's service sends a request to its leader.
     LeaderCall { node: usize, call: LeaderCall },
+    /// A node's applier has just failed on a file that the run has damaged. The node will stop.
+    ApplyFailed { node: usize },
     /// The result of [`Effect::Survey`]. A node that is down or paused has no view.
     Views(Vec<Option<DescribeReplicaResponse>>),
 }

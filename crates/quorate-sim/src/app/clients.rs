@@ -264,7 +264,7 @@ impl<A: App> AppClients<A> {
             }
             Seen::Crashed { node } => {
                 self.nodes.entry(*node).and_modify(|node| node.writer.stop());
-                self.collect();
+                self.collect(None);
                 self.nodes.remove(node);
             }
             _ => {}
@@ -272,7 +272,10 @@ impl<A: App> AppClients<A> {
     }
 
     /// Takes in what the nodes have applied, and ends the writes that have finished.
-    fn collect(&mut self) {
+    ///
+    /// `damaged_node` has just read a damaged file. If that was a snapshot, its records ended early,
+    /// so the load must fail. The node then stops with the storage error (docs/protocol/recovery.md).
+    fn collect(&mut self, damaged_node: Option<usize>) {
         while let Ok((at, applied)) = self.applications.1.try_recv() {
             if let Err(what) = self.clock.on_call(&at, applied.map(|it| it.command), self.now) {
                 self.effects.push(Effect::Violation { checker: leases::NAME, what });
@@ -281,9 +284,12 @@ impl<A: App> AppClients<A> {
             self.verify(result);
         }
         let mut finished = Vec::new();
-        for node in self.nodes.values_mut() {
+        for (index, node) in &mut self.nodes {
+            let is_damaged = damaged_node == Some(*index);
             for update in node.updates.try_iter() {
-                if let Update::Failed(what) = &update {
+                if let Update::Failed(what) = &update
+                    && !(is_damaged && what.starts_with("cannot load snapshot"))
+                {
                     let (checker, what) = ("state-machine", what.clone());
                     self.effects.push(Effect::Violation { checker, what });
                 }
@@ -367,7 +373,11 @@ impl<A: App> Clients<ServiceHost<Machine<Checked<A>>>> for AppClients<A> {
 
     fn handle(&mut self, facts: &Facts, event: ClientEvent<'_>) -> Vec<Effect> {
         self.now = facts.now;
-        self.collect();
+        let damaged_node = match event {
+            ClientEvent::ApplyFailed { node } => Some(node),
+            _ => None,
+        };
+        self.collect(damaged_node);
         match event {
             ClientEvent::Begin { .. } => self.after(0, Timer::Tick),
             ClientEvent::Timer => self.on_timer(facts),
@@ -378,6 +388,7 @@ impl<A: App> Clients<ServiceHost<Machine<Checked<A>>>> for AppClients<A> {
             }
             ClientEvent::Response { .. }
             | ClientEvent::LeaderCall { .. }
+            | ClientEvent::ApplyFailed { .. }
             | ClientEvent::Views(_) => {}
         }
         std::mem::take(&mut self.effects)

@@ -365,6 +365,7 @@ impl Clients<ServiceHost<Probe>> for Cluster {
             ClientEvent::Seen(seen) => self.on_seen(seen),
             ClientEvent::Response { node, id, frame } => self.on_reply(facts, node, id, frame),
             ClientEvent::LeaderCall { node, call } => self.register_controller(facts, node, call),
+            ClientEvent::ApplyFailed { .. } => {}
             ClientEvent::Views(views) => self.with_run(|cluster, run| cluster.assess(run, views)),
         }
         std::mem::take(&mut self.effects)

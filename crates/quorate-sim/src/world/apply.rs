@@ -10,6 +10,7 @@ use crate::clock::Micros;
 use crate::counters::Extra;
 use crate::facts::Seen;
 use crate::process::{Inbound, Process};
+use crate::service::ClientEvent;
 use crate::workload::Workload;
 
 /// More tasks than this in one wake-up are a busy loop.
@@ -84,6 +85,7 @@ impl<W: Workload> World<'_, W> {
                 Ok(None) => {}
                 Err(error) => {
                     self.on_read_error(node, &error);
+                    self.notify_clients(ClientEvent::ApplyFailed { node });
                     process.apply.has_failed = true;
                     self.send_to_driver(node, Inbound::ApplyFailed(error));
                     return None;
