@@ -17,7 +17,9 @@ use alloc::string::String;
 
 use crate::alarms::AlarmKind;
 use crate::ids::{Endpoint, Epoch, Instant, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
-use crate::message::{ErrorCode, Received, Request, Response, Unreachable, VoteRequest};
+use crate::message::{
+    ErrorCode, FetchRequest, Received, Request, Response, Unreachable, VoteRequest,
+};
 use crate::outbox::{Context, RequestKind};
 use crate::replica::Replica;
 use crate::role::Role;
@@ -63,6 +65,13 @@ pub(crate) fn is_log_check(request: &VoteRequest) -> bool {
     request.pre_vote && request.epoch == Epoch(0) && request.voter.is_none()
 }
 
+/// Whether a Fetch compares the record at offset 0 (`history.rs`). Only its epoch distinguishes it
+/// from the Fetch of an empty log, whose response reveals the new epoch.
+fn is_first_record_comparison(fetch: &FetchRequest) -> bool {
+    let is_anonymous = !fetch.replica.id.is_replica();
+    is_anonymous && fetch.offset == Offset::ZERO && fetch.last_fetched_epoch > Epoch(0)
+}
+
 impl Replica {
     pub(crate) fn is_recovered(&self) -> bool {
         self.log.end().0 >= RECOVERY_OFFSET_MARGIN
@@ -86,6 +95,9 @@ impl Replica {
         let mut is_foreign = false;
         let (sender, is_older) = match request {
             Request::Vote(vote) => (vote.replica, is_old_log(vote.log_end.offset)),
+            Request::Fetch(fetch) if is_first_record_comparison(fetch) => {
+                (fetch.replica, is_old_epoch(fetch.last_fetched_epoch))
+            }
             Request::Fetch(fetch) => (fetch.replica, is_old_log(fetch.offset)),
             Request::FetchSnapshot(fetch) => (fetch.replica, is_old_log(fetch.snapshot.offset)),
             Request::UpdateVoter(update) => (update.voter, is_old_epoch(update.epoch)),
@@ -231,15 +243,14 @@ impl Replica {
         if self.log.end() == Offset::ZERO || self.retirement.is_retired || self.storage_failed {
             return;
         }
-        // Both sides of a recovery reject each other's election requests.
-        let may_be_newer = self.is_recovered() || is_epoch_gap(Epoch(0), self.epoch);
-        if may_be_newer && !kind.is_fetch() && kind != RequestKind::LogCheck {
+        if self.may_be_newer_side(kind) {
             if from.is_replica() {
                 let message = self.other_side(from);
                 self.raise(cx.now, AlarmKind::RetiredVoter, from, message);
             }
-            // The other roles find out when they fetch.
-            if is_voter && kind == RequestKind::BeginQuorumEpoch {
+            // The other roles find out when they fetch. A leader never fetches. Neither does a
+            // candidate that a voter without pre-vote sends from one election into the next.
+            if is_voter && matches!(kind, RequestKind::BeginQuorumEpoch | RequestKind::Vote) {
                 self.send_log_check(cx, from);
             }
         } else if is_voter {
@@ -252,6 +263,17 @@ impl Replica {
         } else {
             self.raise_recovered_copy(cx.now);
         }
+    }
+
+    /// Whether the peer that rejected a request of this kind may be the retired one of the two.
+    /// Both sides of a recovery reject each other's election requests.
+    fn may_be_newer_side(&self, kind: RequestKind) -> bool {
+        if kind.is_fetch() || kind == RequestKind::LogCheck {
+            return false;
+        }
+        // The epoch does not matter for a Vote, which is rejected only for its log end.
+        let has_new_epoch = is_epoch_gap(Epoch(0), self.epoch);
+        self.is_recovered() || (has_new_epoch && kind != RequestKind::Vote)
     }
 
     fn send_log_check(&mut self, cx: &mut Context<'_>, voter: NodeId) {

@@ -2,7 +2,8 @@
 
 use quorate_core::Epoch;
 use quorate_core::io::Message;
-use quorate_core::message::{Request, Response};
+use quorate_core::message::{Request, Response, VoteRequest};
+use quorate_core::retired::RECOVERY_OFFSET_MARGIN;
 
 use super::ensure;
 use crate::facts::{Facts, Seen};
@@ -29,6 +30,7 @@ pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
                     format!("n{id} sends a log check in epoch {}", vote.epoch)
                 });
             }
+            Request::Vote(vote) if is_recovered_log_check(vote) => return Ok(()),
             Request::Vote(vote) => vote.epoch,
             Request::BeginQuorumEpoch(begin) => {
                 ensure(begin.epoch != epoch || leader == Some(id), || {
@@ -80,4 +82,10 @@ pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
     ensure(told == epoch || is_response && told < epoch, || {
         format!("n{id} tells of epoch {told}, durable is {epoch}")
     })
+}
+
+/// A recovered voter also checks the log of a peer that rejects its Vote. Epoch 0 reveals nothing.
+fn is_recovered_log_check(pre_vote: &VoteRequest) -> bool {
+    let is_recovered = pre_vote.log_end.offset.0 >= RECOVERY_OFFSET_MARGIN;
+    is_recovered && pre_vote.voter.is_none() && pre_vote.epoch == Epoch(0)
 }
