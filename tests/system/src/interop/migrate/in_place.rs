@@ -46,6 +46,9 @@ pub(super) fn run(
     // The admin client of 3.9 sends few kinds of request directly to a controller.
     let clients = Release::install(release.version().max(VERSIONS[2]))?;
     let mut cluster = KafkaCluster::new(&clients, builder.start()?);
+    // A Kafka 4.0.0 broker never finds the controller if it fetches the voter set from a first
+    // leader that is deposed before it commits.
+    cluster.wait_for_leader(0)?;
     let spec = NodeSpec::broker(release, brokers.len().try_into()?).properties(AUTHORIZER);
     // The other runs follow the runbook for `quorate run`.
     let uses_launcher = quorum == Quorum::Dynamic && release.version() == VERSIONS[0];
