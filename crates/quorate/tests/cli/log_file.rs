@@ -44,14 +44,17 @@ fn a_discarded_stderr_goes_to_a_file_of_limited_size() {
     assert!(!path.exists());
     assert_eq!(launcher(dir, "missing").stderr(Stdio::null()).status().unwrap().code(), Some(1));
 
-    let node = Process::spawn("node", launcher(dir, &home.config()).stderr(Stdio::null())).unwrap();
+    let mut node =
+        Process::spawn("node", launcher(dir, &home.config()).stderr(Stdio::null())).unwrap();
     let log = || fs::read_to_string(&path).unwrap();
     wait_until("a leader", || log().contains(LEADER));
     assert!(log().contains("cannot read missing"));
     File::options().write(true).open(&path).unwrap().set_len(100 << 20).unwrap();
+    // A rotation inspects every process, which can take longer than an exit waits for the log.
+    node.signal(Signal::QUIT).unwrap();
+    wait_until("the rotation", || dir.join("logs/server.log.previous").exists() && path.exists());
     assert!(node.end(End::Terminate).unwrap().success());
     assert!(log().contains("stopped") && !log().contains("cannot read missing"));
-    assert!(dir.join("logs/server.log.previous").exists());
 }
 
 #[test]
@@ -148,7 +151,10 @@ fn a_rotation_keeps_a_link_to_another_disk() {
     let target = dir.path().join("elsewhere.log");
     File::create(&target).unwrap().set_len(100 << 20).unwrap();
     std::os::unix::fs::symlink(&target, dir.path().join("logs/server.log")).unwrap();
-    refusal(&run(&mut launcher(dir.path(), "missing"), TIMEOUT).unwrap());
-    assert!(fs::read_to_string(&target).unwrap().starts_with("error: "));
-    assert!(dir.path().join("elsewhere.log.previous").exists());
+    let home = Home::formatted("");
+    let mut command = launcher(dir.path(), &home.config());
+    let _node = Process::start("node", &mut command, &home.node.log()).unwrap();
+    wait_until("the rotation", || dir.path().join("elsewhere.log.previous").exists());
+    wait_until("a leader", || fs::read_to_string(&target).is_ok_and(|log| log.contains(LEADER)));
+    assert!(dir.path().join("logs/server.log").is_symlink());
 }
