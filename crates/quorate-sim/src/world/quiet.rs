@@ -15,11 +15,21 @@ pub(super) struct Quiet {
     /// The last proposal of the phase, and the end of what it committed.
     proposal: Option<u64>,
     committed: Option<Offset>,
+    /// The node that has received that proposal.
+    proposer: usize,
     /// When the cluster was found well, how often roles had changed and events happened by then.
     well: Option<(Micros, usize, u64)>,
 }
 
 impl Quiet {
+    /// A crash that was planned before the quiet phase can still end the proposer. The proposal
+    /// then has no outcome, so the next probe makes another.
+    pub(super) fn on_process_ended(&mut self, node: usize) {
+        if node == self.proposer && self.committed.is_none() {
+            self.proposal = None;
+        }
+    }
+
     pub(super) fn on_outcome(&mut self, proposal: u64, outcome: &Outcome) {
         if self.proposal != Some(proposal) {
             return;
@@ -40,7 +50,7 @@ const MAX_IDLE_EVENTS: u64 = 600;
 impl<W: Workload> World<'_, W> {
     pub(super) fn begin_quiet(&mut self) {
         self.note(0, || "the quiet phase begins".to_owned());
-        self.quiet = Some(Quiet { proposal: None, committed: None, well: None });
+        self.quiet = Some(Quiet { proposal: None, committed: None, proposer: 0, well: None });
         self.links.heal();
         for node in 0..self.machines.len() {
             let machine = &mut self.machines[node];
@@ -172,6 +182,7 @@ impl<W: Workload> World<'_, W> {
                 let proposal = self.propose(1, 1, 10);
                 if let Some(quiet) = &mut self.quiet {
                     quiet.proposal = proposal;
+                    quiet.proposer = leader;
                 }
             }
             return Some("nothing is committed".to_owned());

@@ -199,6 +199,9 @@ impl<W: Workload> World<'_, W> {
     /// A process is gone; unsynced writes may be lost with the power.
     pub(super) fn end_process(&mut self, node: usize, power: bool, mid_write: Option<u32>) {
         self.select_history_of(node);
+        if let Some(quiet) = &mut self.quiet {
+            quiet.on_process_ended(node);
+        }
         let seed = self.draw(Draw::Crash, node, self.events).number();
         let machine = &mut self.machines[node];
         machine.doom = None;
