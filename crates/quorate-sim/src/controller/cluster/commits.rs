@@ -35,6 +35,9 @@ impl Cluster {
                 let locate = |error| format!("the record at {offset}: {error}");
                 self.verify(records::NAME, result.map_err(locate));
             }
+            if let Some(run) = &mut self.incidents {
+                run.end_cured_harms(self.now, self.timeline.latest());
+            }
             self.verify(records::NAME, records::check_batch(self.timeline.latest()));
             if let Some(id) = self.evicted.pop() {
                 let error = format!("follower {id} leaves an ISR in a batch before its fencing");

@@ -144,6 +144,26 @@ impl Truth {
     }
 }
 
+impl Run {
+    /// Ends the harms that a committed batch has cured. The next batch can bring them back before
+    /// the next tick, and a clean verdict between the two batches is true.
+    pub(in crate::controller::cluster) fn end_cured_harms(&mut self, now: Micros, model: &Model) {
+        let mut is_any_offline = false;
+        let mut is_any_below = false;
+        for (key, state) in &model.partitions {
+            let is_online = state.leader != NO_LEADER;
+            is_any_offline |= !is_online;
+            is_any_below |= is_online && state.isr.len() < model.min_isr(*key);
+        }
+        if !is_any_offline {
+            self.truth.offline.update(now, false);
+        }
+        if !is_any_below {
+            self.truth.under_min_isr.update(now, false);
+        }
+    }
+}
+
 impl Cluster {
     pub(super) fn observe_truth(&mut self, run: &mut Run, facts: &Facts) {
         self.observe_quorum(run, facts);
