@@ -216,7 +216,9 @@ impl Replica {
         }
         // A leader that has named this directory and needs no comparison is one of the voters.
         if let Role::Follower(role) = &mut self.role {
-            role.is_announced |= !is_addressed || role.comparison.is_some();
+            let is_unverified =
+                role.comparison.as_ref().is_some_and(|pending| !pending.is_repeated);
+            role.is_announced |= !is_addressed || is_unverified;
         }
     }
 

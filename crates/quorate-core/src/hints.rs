@@ -83,6 +83,10 @@ impl Replica {
         if kind == RequestKind::FetchSnapshot {
             self.on_fetch_snapshot_unreachable(cx, why);
         }
+        // A top-level error is a response, so its connection is intact.
+        if kind.is_fetch() && !matches!(why, Unreachable::TopLevel(_)) {
+            self.repeat_comparison();
+        }
         if !is_tried_again {
             self.outbox.back_off(peer, cx.now + self.config.retry_backoff);
         }

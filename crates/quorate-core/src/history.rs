@@ -60,6 +60,8 @@ pub(crate) struct Comparison {
     pub(crate) record: Offset,
     /// The local batch with that record, once the driver has read it.
     pub(crate) batch: Option<Bytes>,
+    /// The follower had accepted this leader, and has lost its connection since.
+    pub(crate) is_repeated: bool,
 }
 
 /// The result of a comparison.
@@ -115,18 +117,39 @@ impl Replica {
 
     /// Begins a comparison with the leader that this replica has just started to follow.
     pub(crate) fn begin_comparison(&mut self) {
-        let end = self.protected_end();
-        let is_needed = self.history.stored.is_some()
-            && end > self.log.start()
-            && self.record_to_compare().is_none();
-        match &mut self.role {
-            Role::Follower(role) if is_needed => {
-                let comparison = Comparison { record: Offset(end.0 - 1), batch: None };
+        match (self.next_record_to_compare(), &mut self.role) {
+            (Some(record), Role::Follower(role)) => {
+                let comparison = Comparison { record, batch: None, is_repeated: false };
                 role.comparison = Some(Box::new(comparison));
                 self.history.is_verified = false;
             }
             _ => self.end_comparison(),
         }
+    }
+
+    /// Compares the logs again after a lost connection. The next connection may reach a node that
+    /// was wiped, and that leads the same epoch under the same id.
+    ///
+    /// The history stays verified, so that the election of another voter needs no comparison.
+    #[cold]
+    pub(crate) fn repeat_comparison(&mut self) {
+        let Some(record) = self.next_record_to_compare() else { return };
+        let Role::Follower(role) = &mut self.role else { return };
+        role.comparison = Some(Box::new(Comparison { record, batch: None, is_repeated: true }));
+        // What the previous connection has shown need not hold for the next one.
+        role.is_announced = false;
+        if role.download.is_none() {
+            role.snapshot_check = SnapshotCheck::NotStarted;
+        }
+    }
+
+    /// The last committed record, if the log still has it and no comparison is pending.
+    fn next_record_to_compare(&self) -> Option<Offset> {
+        let end = self.protected_end();
+        let is_needed = self.history.stored.is_some()
+            && end > self.log.start()
+            && self.record_to_compare().is_none();
+        is_needed.then(|| Offset(end.0 - 1))
     }
 
     /// Whether a leader needs no comparison, provided that it has addressed this replica.
@@ -169,7 +192,7 @@ impl Replica {
         cx: &mut Context<'_>,
         response: &FetchResponse<Received>,
     ) -> Handled {
-        let Some(Comparison { record, batch }) = self.comparison() else {
+        let Some(Comparison { record, batch, .. }) = self.comparison() else {
             return Handled::BackOff;
         };
         let evidence = match &response.outcome {
@@ -209,8 +232,10 @@ impl Replica {
 
     /// Ends the comparison with a leader that has just responded.
     fn accept_leader(&mut self, now: Instant) {
+        let is_repeated = self.comparison().is_some_and(|comparison| comparison.is_repeated);
         self.end_comparison();
-        if let Role::Follower(role) = &mut self.role {
+        // A leader that answers only the comparisons must still reach the fetch timeout.
+        if !is_repeated && let Role::Follower(role) = &mut self.role {
             role.on_receiving(now + self.config.fetch_timeout);
         }
     }

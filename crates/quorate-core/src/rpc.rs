@@ -342,8 +342,9 @@ impl Replica {
             self.follow_recorded_address(cx, leader, endpoints, reason);
         } else {
             let is_trusted = is_addressed && self.trusts(leader);
-            self.maybe_follow(cx, epoch, Some(leader), endpoints, reason);
-            if is_trusted {
+            let has_new_role = self.maybe_follow(cx, epoch, Some(leader), endpoints, reason);
+            // In the same role, the Fetch of a repeated comparison may be in flight.
+            if is_trusted && has_new_role {
                 self.end_comparison();
             }
         }
