@@ -23,7 +23,7 @@ mod prospective;
 mod resigned;
 mod unattached;
 
-pub(crate) use candidate::Candidate;
+pub(crate) use candidate::{Candidate, Rivals};
 pub(crate) use download::{Download, DownloadBackoff, Mismatch};
 pub(crate) use follower::{Follower, HostHint};
 pub(crate) use leader::{
@@ -186,7 +186,7 @@ impl Replica {
         self.voted = Some(self.config.key());
         let election_deadline = self.fresh_election_deadline(cx.now);
         let tally = Tally::new(self.config.node, self.voters.voters());
-        let candidate = Candidate { tally, election_deadline, has_worse_rival: false };
+        let candidate = Candidate { tally, election_deadline, rivals: Rivals::None };
         let silent_leader = self.silent_leader();
         self.enter(cx, Role::Candidate(candidate), reason);
         self.begin_round(false);

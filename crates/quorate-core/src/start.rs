@@ -8,7 +8,7 @@ use crate::io::ElectionState;
 use crate::outbox::Context;
 use crate::reasons;
 use crate::replica::Replica;
-use crate::role::{Candidate, Follower, Role, Tally, Unattached};
+use crate::role::{Candidate, Follower, Rivals, Role, Tally, Unattached};
 
 impl Replica {
     /// Restores the epoch, vote and leader, unless the log has a later epoch than the stored one.
@@ -41,7 +41,7 @@ impl Replica {
                 Role::Candidate(Candidate {
                     tally: Tally::new(me.id, self.voters.voters()),
                     election_deadline: self.fresh_election_deadline(now),
-                    has_worse_rival: false,
+                    rivals: Rivals::None,
                 })
             }
             leader => {

@@ -15,7 +15,8 @@
 //!    that is still in flight is sent again.
 //!
 //! Two campaigns can still begin together. If neither candidate can win with the reachable voters,
-//! the first by rule 2 retries after every voter's turn, instead of after the election timeout.
+//! the first by rule 2 retries after every voter's turn, instead of after the election timeout. If
+//! a voter is unreachable, the other candidates retry one round of turns later.
 //!
 //! Safety does not depend on these rules: they only move pre-votes and timeouts by a bounded time.
 //!
@@ -26,7 +27,7 @@ use core::time::Duration;
 use crate::ids::{Instant, NodeId};
 use crate::message::{VoteRequest, VoterAnswer};
 use crate::replica::Replica;
-use crate::role::{Role, Tally};
+use crate::role::{Rivals, Role, Tally};
 
 impl Replica {
     /// Schedules the campaign of a follower whose fetch timeout has passed.
@@ -89,8 +90,11 @@ impl Replica {
     pub(crate) fn on_rival(&mut self, now: Instant, rival: &VoteRequest) {
         let log_end = self.log.end_and_epoch();
         let is_worse = (rival.log_end, self.config.node) < (log_end, rival.replica.id);
-        if let Role::Candidate(role) = &mut self.role {
-            role.has_worse_rival |= is_worse && self.voters.voters().contains(&rival.replica);
+        if let Role::Candidate(role) = &mut self.role
+            && self.voters.voters().contains(&rival.replica)
+        {
+            let rivals = if is_worse { Rivals::SomeWorse } else { Rivals::AllBetter };
+            role.rivals = role.rivals.max(rivals);
         }
         self.check_split_vote(now);
     }
@@ -99,15 +103,26 @@ impl Replica {
     /// unreachable. A slow voter could still elect the rival, which a new campaign would depose.
     pub(crate) fn check_split_vote(&mut self, now: Instant) {
         let (Role::Candidate(role), Some(round)) = (&self.role, &self.last_round) else { return };
-        let is_unreachable =
-            |id| matches!(round.answers.get(&id), Some(VoterAnswer::Unreachable(_)));
-        if !role.has_worse_rival
-            || role.tally.is_rejected_by_majority()
-            || !role.tally.undecided().all(is_unreachable)
-        {
+        // A lost round records no further answers.
+        let is_unreachable = |id| {
+            matches!(round.answers.get(&id), Some(VoterAnswer::Unreachable(_)))
+                || role.tally.is_lost() && self.unreachable.contains_key(&id)
+        };
+        if role.rivals == Rivals::None || !role.tally.undecided().all(is_unreachable) {
             return;
         }
-        let turns = self.contender_count() + self.rank(self.config.node);
+        let goes_first = role.rivals == Rivals::SomeWorse && !role.tally.is_rejected_by_majority();
+        let has_unreachable_voter = role.tally.undecided().next().is_some();
+        let rounds = if goes_first {
+            1
+        } else if has_unreachable_voter {
+            // A voter with a longer log can have rejected every candidate, so that none goes first.
+            // A rival that has won announces itself long before the second round of turns ends.
+            2
+        } else {
+            return;
+        };
+        let turns = rounds * self.contender_count() + self.rank(self.config.node);
         let retry_at = now + self.turn_length() * turns;
         if let Role::Candidate(role) = &mut self.role {
             role.election_deadline = role.election_deadline.min(retry_at);

@@ -13,7 +13,7 @@ use crate::io::{ElectionState, Input, IntegrityFault, Message, Output, RequestId
 use crate::message::*;
 use crate::outbox::Context;
 use crate::repair::{PROBE_OFFSET, Repair};
-use crate::role::{Candidate, Follower, Role, Tally};
+use crate::role::{Candidate, Follower, Rivals, Role, Tally};
 use crate::voters::VoterSet;
 
 const PERMISSIONS: [Permission; 10] =
@@ -153,7 +153,7 @@ fn is_observed(permission: Permission, guards: &[Guard]) -> bool {
                 replica.role = Role::Candidate(Candidate {
                     tally,
                     election_deadline: later,
-                    has_worse_rival: false,
+                    rivals: Rivals::None,
                 });
                 replica.send_requests(cx);
             }

@@ -9,6 +9,14 @@ use crate::ids::Instant;
 pub(crate) struct Candidate {
     pub(crate) tally: Tally,
     pub(crate) election_deadline: Instant,
-    /// Another candidate of this epoch has a less up-to-date log, or an equal log and a higher id.
-    pub(crate) has_worse_rival: bool,
+    pub(crate) rivals: Rivals,
+}
+
+/// The other candidates of this epoch. A worse one has a less up-to-date log, or an equal log and a
+/// higher id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Rivals {
+    None,
+    AllBetter,
+    SomeWorse,
 }
