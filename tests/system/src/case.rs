@@ -13,6 +13,10 @@ use crate::step::{step, target};
 /// leader sets them, so that only the product can fail it.
 pub(crate) const LONG_FETCH_TIMEOUT: &str = "controller.quorum.fetch.timeout.ms=30000\n";
 
+/// Properties with which voters wait for a slow winner of an election to announce itself. A case
+/// that transfers the leadership to a JVM sets them: on a busy machine, that takes over a second.
+pub(crate) const LONG_ELECTION_TIMEOUT: &str = "controller.quorum.election.timeout.ms=5000\n";
+
 type Work = Box<dyn Fn(&Stage) -> Result<String> + Send>;
 
 /// A system test. It returns a summary of what it checked.

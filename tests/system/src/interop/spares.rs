@@ -5,7 +5,7 @@ use quorate_testkit::{End, NodeSpec, Release, SMALL_JVM, Signal, TIMEOUT, logs, 
 
 use super::{BROKER_VERSIONS, audit};
 use crate::brokers::KafkaCluster;
-use crate::case::{Case, Stage};
+use crate::case::{Case, LONG_ELECTION_TIMEOUT, Stage};
 use crate::voters::spares::{kill_first_voters, pool, start, wait_for_output, wait_until};
 use crate::voters::transfer;
 
@@ -61,7 +61,7 @@ fn java_leader(stage: &Stage, release: &Release) -> Result<String> {
         })?;
         for id in live {
             cluster.end(id, End::Kill)?;
-            cluster.replace(id, idle.clone())?;
+            cluster.replace(id, idle.clone().properties(LONG_ELECTION_TIMEOUT))?;
             cluster.start(id)?;
         }
         cluster.process(JAVA)?.signal(Signal::CONT).map(|()| String::new())

@@ -13,7 +13,7 @@ use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, TIMEOUT, stdout_of
 use quorate_wire::batch::control_records;
 
 use super::{BROKER_VERSIONS, say_errors};
-use crate::case::{Case, Stage};
+use crate::case::{Case, LONG_ELECTION_TIMEOUT, Stage};
 use crate::voters::{reassign, transfer, wait_for_target};
 
 /// Flags of `cargo xtask interop target`.
@@ -39,7 +39,8 @@ fn run(stage: &Stage, release: &Release) -> Result<String> {
     // Leaders change only on request, even if a busy machine stalls a node.
     let patient = "controller.quorum.fetch.timeout.ms=20000";
     let specs = [ours.clone(), ours.clone(), java, ours].map(|spec| spec.properties(patient));
-    let quorum = &mut stage.builder().controllers(specs).initial_voters(3).format()?;
+    let builder = stage.builder().properties(LONG_ELECTION_TIMEOUT);
+    let quorum = &mut builder.controllers(specs).initial_voters(3).format()?;
 
     stage.step("the target survives the command and a restart of all nodes", || {
         QUORATE.into_iter().try_for_each(|id| quorum.start(id))?;

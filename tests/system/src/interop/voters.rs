@@ -15,7 +15,7 @@ use quorate_testkit::logs;
 use quorate_testkit::{End, NodeSpec, Probe, ProcessCluster, Release, stdout_of, wait_for};
 
 use super::say_errors;
-use crate::case::{Case, LONG_FETCH_TIMEOUT, Stage};
+use crate::case::{Case, LONG_ELECTION_TIMEOUT, LONG_FETCH_TIMEOUT, Stage};
 use crate::step::step;
 use crate::voters::transfer;
 
@@ -142,6 +142,7 @@ impl Side {
         } else {
             LONG_FETCH_TIMEOUT
         })
+        .properties(LONG_ELECTION_TIMEOUT)
         .properties(&format!("controller.quorum.auto.join.enable={joins}"))
     }
 }
