@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use quorate_testkit::{
-    End, NodeSpec, Process, Release, SMALL_JVM, TIMEOUT, matching_lines, run, stdout_of, wait_for,
+    End, NodeSpec, Process, Release, SMALL_JVM, Signal, TIMEOUT, matching_lines, run, stdout_of,
+    wait_for,
 };
 
 use super::KAFKA;
@@ -19,6 +20,9 @@ use crate::network::{self, Cut};
 
 const LEADERSHIPS: usize = 1300;
 const SYNC: &str = "23ms";
+/// A controlled shutdown waits for the busy broker, which takes minutes on a loaded machine. After
+/// five minutes Kafka stops without the controller's consent, which must not count as a pass.
+const BUSY_STOP_TIMEOUT: Duration = Duration::from_secs(280);
 const ORDERS: [[i32; 3]; 6] =
     [[11, 12, 13], [11, 13, 12], [12, 11, 13], [12, 13, 11], [13, 11, 12], [13, 12, 11]];
 
@@ -101,7 +105,9 @@ fn busy(stage: &Stage, controller: NodeSpec) -> Result<()> {
     stage.step("stop broker 11", || {
         let tracers = [slow_syncs(stage, &mut site, 12)?, slow_syncs(stage, &mut site, 13)?];
         writers.iter().for_each(Writer::forget_waits);
-        site.cluster.end(11, End::Terminate)?;
+        let mut stopping = site.cluster.node_mut(11)?.take_process()?;
+        stopping.signal(Signal::TERM)?;
+        stopping.wait(BUSY_STOP_TIMEOUT)?;
         sleep(Duration::from_secs(5));
         all_write(&writers)?;
         drop(tracers);
