@@ -22,6 +22,7 @@ const EPOCH: i32 = 5;
 const LEADER: i32 = 2;
 /// How long nothing is to happen.
 const WINDOW: Duration = Duration::from_millis(300);
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
 /// The leader's log: batches from offset 0 on.
 #[derive(Clone, Default)]
@@ -171,7 +172,16 @@ impl Follower {
         hazard: impl Fn(&FetchRequest) -> Answer + Send + 'static,
     ) {
         let before = self.victim.describe().await;
-        self.answer_fetches(hazard);
+        let (log, port) = (self.log.clone(), self.leader.port);
+        self.answer_fetches(move |request| {
+            // During a backoff the follower tries voter 3, which is down, and then compares its
+            // last batch with the leader's. A hazard at that offset would be a second history.
+            if request.offset.0 < log.end() {
+                let response = Response::Fetch(good(&log, port, request));
+                return Answer::Later(RETRY_BACKOFF, response, log.from(request.offset.0));
+            }
+            hazard(request)
+        });
         let asked = self.leader.is_asked_with_pauses(name).await;
         assert!(asked.iter().all(|request| matches!(request, Request::Fetch(_))), "{name}");
         let after = self.victim.describe().await;
