@@ -81,7 +81,7 @@ fn limits(release: Option<&Release>) -> String {
 
 /// Up to Kafka 4.2 a follower asks for 8 MiB of a snapshot, which is all of it here.
 fn asks_for_all(release: &Release) -> bool {
-    ["4.0", "4.1", "4.2"].contains(&release.family())
+    ["3.9", "4.0", "4.1", "4.2"].contains(&release.family())
 }
 
 fn java(release: &Release) -> NodeSpec {
@@ -284,7 +284,8 @@ impl Scenario {
     /// The latest snapshots of Quorate and of a Java controller hold the same.
     fn agree(&self, java: i32) -> Result<String> {
         let (ours, javas) = (self.log_dir(QUORATE)?, self.log_dir(java)?);
-        let agreed = state::compare(&Log::load(&ours)?, &Log::load(&javas)?)?;
+        let agreed =
+            state::compare(&Log::load(&ours)?, &Log::load(&javas)?, self.release.family())?;
         let strays = match agreed.stray {
             0 => String::new(),
             stray => format!(", {stray} configurations of topics that are no more in Java's alone"),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 use quorate_metadata::{ApplyError, MetadataImage};
 use quorate_testkit::logs::{Log, compare_snapshots, values};
-use quorate_wire::metadata::MetadataRecord;
+use quorate_wire::metadata::{MetadataRecord, ZkMigrationStateRecord};
 
 /// Two snapshots that hold the same state.
 #[derive(Debug)]
@@ -19,8 +19,9 @@ pub(super) struct Agreed {
 }
 
 /// Replays the earlier of the two latest snapshots and the log after it into Quorate's metadata
-/// image. The image must then have the records of the later snapshot.
-pub(super) fn compare(ours: &Log, javas: &Log) -> Result<Agreed> {
+/// image. The image must then have the records of the later snapshot. `family` is Java's release,
+/// such as `4.0`.
+pub(super) fn compare(ours: &Log, javas: &Log, family: &str) -> Result<Agreed> {
     let latest = |log: &Log| {
         let latest = log.snapshots.last();
         let latest = latest.with_context(|| format!("{} has no snapshot", log.dir.display()))?;
@@ -28,7 +29,8 @@ pub(super) fn compare(ours: &Log, javas: &Log) -> Result<Agreed> {
     };
     let ((our_id, our_data), (java_id, java_data)) = (latest(ours)?, latest(javas)?);
     let (java_data, stray) = without_strays(java_data)?;
-    let (earlier, (start, data), end, mut expected) = match our_id.offset < java_id.offset {
+    let is_java_later = our_id.offset < java_id.offset;
+    let (earlier, (start, data), end, mut expected) = match is_java_later {
         true => (ours, (our_id, our_data), java_id.offset.0, java_data),
         false => (javas, (java_id, java_data), our_id.offset.0, our_data),
     };
@@ -49,11 +51,28 @@ pub(super) fn compare(ours: &Log, javas: &Log) -> Result<Agreed> {
     ensure!(next == end, "{} lacks the offsets {next}..{end}", earlier.dir.display());
     let replayed = image.snapshot().context("the log is within a transaction there")?;
     let mut replayed = replayed.collect::<Vec<_>>();
+    if is_java_later && family == "3.9" {
+        add_default_migration_state(&mut replayed)?;
+    }
     sort(&mut replayed)?;
     sort(&mut expected)?;
     compare_snapshots(replayed.into_iter().map(Ok), expected.into_iter().map(Ok))
         .with_context(|| format!("our snapshot {our_id} and Java's {java_id} differ"))?;
     Ok(Agreed { ours: our_id, javas: java_id, stray })
+}
+
+/// Kafka 3.9 writes the state of a migration from ZooKeeper even if it is NONE. Quorate and Kafka 4
+/// write no record then, which Kafka 3.9 reads as NONE.
+fn add_default_migration_state(records: &mut Vec<Bytes>) -> Result<()> {
+    const NONE: i8 = 0;
+    for value in records.iter() {
+        if let (MetadataRecord::ZkMigrationState(_), _) = MetadataRecord::decode(value.clone())? {
+            return Ok(());
+        }
+    }
+    let state = ZkMigrationStateRecord { zk_migration_state: NONE, ..Default::default() };
+    records.push(MetadataRecord::ZkMigrationState(state).encode(0)?);
+    Ok(())
 }
 
 /// Puts records in order, and lists in them that come from a map of Java's: the order there is chance, and another at each
@@ -150,12 +169,33 @@ mod tests {
         let late = directory(6, std::slice::from_ref(&old));
         let strays = directory(5, &[old, stray]);
         let found = [(&ours, &javas), (&ours, &late), (&strays, &javas), (&javas, &ours)]
-            .map(|(ours, javas)| compare(ours, javas));
+            .map(|(ours, javas)| compare(ours, javas, "4.0"));
         let [agreed, late, strays, reverse] = found;
         assert_eq!(agreed.expect("the same").stray, 1);
         for differs in [late, strays, reverse] {
             let said = differs.expect_err("another state").to_string();
             assert!(said.contains("differ"), "{said}");
+        }
+    }
+
+    #[test]
+    fn only_kafka_3_9_must_write_that_there_is_no_migration() {
+        let (none, migrating) = (Some(0), Some(1));
+        let ours = directory(5, &[config("a", "1")]);
+        for (family, state, is_equal) in [
+            ("3.9", none, true),
+            ("3.9", migrating, false),
+            ("3.9", None, false),
+            ("4.0", none, false),
+            ("4.0", None, true),
+        ] {
+            let mut records = vec![config("a", "2")];
+            if let Some(zk_migration_state) = state {
+                let state = ZkMigrationStateRecord { zk_migration_state, ..Default::default() };
+                records.push(MetadataRecord::ZkMigrationState(state).encode(0).unwrap());
+            }
+            let result = compare(&ours, &directory(6, &records), family);
+            assert_eq!(result.is_ok(), is_equal, "{family}, {state:?}: {result:?}");
         }
     }
 }
