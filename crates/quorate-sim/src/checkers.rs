@@ -81,7 +81,7 @@ pub(crate) fn all() -> Vec<(&'static str, Box<dyn Checker>)> {
         ("targets", Box::<targets::Targets>::default()),
         ("stays-out", Box::<stays_out::StaysOut>::default()),
         ("one-fetch", Box::<one_fetch::OneFetch>::default()),
-        ("epoch-index", Box::new(epoch_index::check)),
+        ("epoch-index", Box::<epoch_index::EpochIndex>::default()),
         ("snapshots", Box::new(snapshots::check)),
         ("busy-loop", Box::<busy_loop::BusyLoop>::default()),
         ("outcomes", Box::<outcomes::Outcomes>::default()),

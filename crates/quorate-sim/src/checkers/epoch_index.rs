@@ -1,13 +1,47 @@
 //! The index of epochs is just what the log has: after recovery, in what a fetcher says of its log and in what
 //! a leader answers.
 
-use quorate_core::io::Message;
-use quorate_core::message::{FetchOutcome, Request, Response};
+use std::collections::BTreeMap;
 
-use super::ensure;
+use quorate_core::Offset;
+use quorate_core::io::{Input, Message, RequestId};
+use quorate_core::message::{FetchOutcome, Request, Response};
+use quorate_rpc::stream::Mark;
+
+use super::{Checker, ensure};
 use crate::facts::{Facts, Seen};
 
-pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
+#[derive(Default)]
+pub(crate) struct EpochIndex {
+    /// The log start at the arrival of each Fetch that has no response yet, by node.
+    starts: BTreeMap<(usize, RequestId), Offset>,
+}
+
+impl Checker for EpochIndex {
+    fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
+        let mut start_at_arrival = None;
+        match *seen {
+            Seen::Started { node, .. } => self.starts.retain(|(at, _), _| *at != node),
+            Seen::Stepped { node, step } => {
+                if let Some(Input::Request { id, request: Request::Fetch(_), .. }) = &step.input
+                    && step.mark != Some(Mark::Acknowledgement)
+                {
+                    self.starts.insert((node, *id), facts.nodes[node].view.start);
+                }
+            }
+            Seen::Sent { node, message: Message::Response { id, .. }, .. } => {
+                start_at_arrival = match id.open_fetch() {
+                    Some(fetch) => self.starts.get(&(node, fetch)).copied(),
+                    None => self.starts.remove(&(node, *id)),
+                };
+            }
+            _ => {}
+        }
+        check(facts, seen, start_at_arrival)
+    }
+}
+
+fn check(facts: &Facts, seen: &Seen<'_>, start_at_arrival: Option<Offset>) -> Result<(), String> {
     match seen {
         Seen::Started { node, recovered, found, .. } => {
             let epochs = found.epochs();
@@ -37,8 +71,16 @@ pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
             let Some((epoch, offset)) = node.view.end_of_epoch(asked.last_fetched_epoch) else {
                 return Ok(());
             };
+            // The start can move while a response waits for a sync, so the response's own start
+            // applies. The log must have had that start while the Fetch was open.
+            let (Some(earliest), Some(start)) = (start_at_arrival, answer.log_start) else {
+                return Err(format!("n{} answers diverging {end} without a log start", node.id));
+            };
+            let possible = earliest..=node.view.start;
+            ensure(possible.contains(&start), || {
+                format!("n{} reports the log start {start}, outside {possible:?}", node.id)
+            })?;
             // A log whose start moved knows the epoch before it, and may have nothing below the asked one.
-            let start = node.view.start;
             if asked.offset == start && end.offset == start {
                 return Ok(());
             }
