@@ -144,9 +144,11 @@ impl<F: FileSystem> BatchFile<F> {
         self.file.size().map_err(StorageError::io("read", &self.path))
     }
 
-    /// Where that ends which was written to the file, behind the next batch or there: zeros that end it are room.
-    pub(crate) fn written_to(&self) -> Result<u64, StorageError> {
-        data_end(&*self.file, &self.path, self.position(), self.size()?)
+    /// The end of the data from the next batch on, without preallocated space. With `truncated_at`,
+    /// the file counts as ending there.
+    pub(crate) fn written_to(&self, truncated_at: Option<u64>) -> Result<u64, StorageError> {
+        let size = self.size()?.min(truncated_at.unwrap_or(u64::MAX));
+        data_end(&*self.file, &self.path, self.position(), size)
     }
 
     /// The position of the next batch or, after an error, of the unreadable data.

@@ -9,7 +9,7 @@ use std::path::Path;
 use crate::checkpoint::{self, BOOTSTRAP_FILE};
 use crate::error::{StorageError, remove_advice};
 use crate::fs::{FileSystem, OpenHow};
-use crate::recovery::{self, Evidence, Note, RecoveryPlan};
+use crate::recovery::{self, Evidence, Note, RecoveryPlan, TrailingZeros};
 use crate::scan::LogBatch;
 use crate::snapshot::SnapshotFile;
 use crate::store::{LOCK_FILE, LOG_DIR, check_epochs, last_epoch, read_identity};
@@ -52,6 +52,7 @@ pub fn verify<F: FileSystem>(
         has_data: false,
         evidence: read_evidence(),
         is_confirmed: false,
+        truncated_zeros: Vec::new(),
         report: Verified::default(),
         progress,
     };
@@ -101,6 +102,9 @@ struct Verifier<'a, F> {
     evidence: Option<Evidence>,
     /// The log has everything that `evidence` expects.
     is_confirmed: bool,
+    /// The zeros that a start truncates in its first read of the log. They are no part of the loss
+    /// from damage that a later read finds.
+    truncated_zeros: Vec<TrailingZeros>,
     report: Verified,
     progress: &'a mut dyn FnMut(Progress<'_>),
 }

@@ -32,6 +32,7 @@ impl<F: FileSystem> Verifier<'_, F> {
         snapshots.epoch_evidence = EpochEvidence::read(self.fs, dir, self.evidence.as_ref())?;
         let before = self.report.clone();
         let (mut log, mut is_refused) = self.read_segments(dir, &bases, &snapshots)?;
+        self.truncated_zeros.clone_from(&log.zeros);
         if !log.are_epochs_confirmed() {
             (self.report, snapshots.epoch_evidence) = (before, snapshots.epoch_evidence.strict());
             (log, is_refused) = self.read_segments(dir, &bases, &snapshots)?;
@@ -140,7 +141,8 @@ impl<F: FileSystem> Verifier<'_, F> {
             let from = if *base == damage.base { damage.position } else { 0 };
             let path = segment::path(dir, *base, segment::LOG);
             let mut file = BatchFile::open(self.fs, &path, from)?;
-            loss.bytes += file.written_to()?.saturating_sub(from);
+            let zeros = self.truncated_zeros.iter().find(|zeros| zeros.path == path);
+            loss.bytes += file.written_to(zeros.map(|zeros| zeros.position))?.saturating_sub(from);
             loop {
                 match file.next_batch() {
                     Ok(Some(batch)) => loss.readable_to = loss.readable_to.max(Some(batch.end())),
