@@ -8,6 +8,7 @@
 mod faults;
 mod plans;
 mod plant;
+mod replicas;
 mod schedule;
 mod settle;
 mod site;

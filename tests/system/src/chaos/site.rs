@@ -2,19 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
 use quorate_admin::{BlockingConnection, Endpoint, block_on};
 use quorate_storage::{RealFs, repair};
-use quorate_testkit::logs::{self, Log};
 use quorate_testkit::pki::Authority;
-use quorate_testkit::{End, NodeSpec, Release, SMALL_JVM, matching_lines, wait_for};
+use quorate_testkit::{End, NodeSpec, Release, SMALL_JVM, logs, matching_lines, wait_for};
 
 use super::KAFKA;
 use crate::brokers::clients::Clients;
-use crate::brokers::ledger::PARTITIONS;
 use crate::brokers::{DISKS, KafkaCluster};
 use crate::case::Stage;
 use crate::damage::Damage;
@@ -22,7 +20,7 @@ use crate::interop::audit::check_faults;
 use crate::network::{self, RAFT_PORT};
 use crate::random::Random;
 use crate::secure::pki;
-use crate::size::{Connections, Greeting, KEEP_IDLE_CONNECTIONS, Size, TOPIC_PREFIX};
+use crate::size::{Connections, Greeting, KEEP_IDLE_CONNECTIONS, Size};
 
 /// The first three are the initial voters.
 pub(super) const CONTROLLERS: [i32; 5] = [1, 2, 3, 4, 5];
@@ -353,40 +351,5 @@ impl Site {
             Ok(format!("{} repairs", self.repairs))
         })?;
         Ok(format!("messages: {messages}; {transactions}"))
-    }
-
-    /// Checks that the replicas of each partition have the same batches, and that all log
-    /// directories are in use.
-    fn compare_replicas(&mut self) -> Result<String> {
-        let disks_of = |id| DISKS.map(|name| self.cluster.disk(id, name));
-        let mut bytes = 0;
-        for topic in &self.topics {
-            let mut has_moved = false;
-            for name in (0..PARTITIONS).map(|partition| format!("{topic}-{partition}")) {
-                // A broker removes its copy shortly after a move.
-                let disks = wait_for(&format!("three copies of {name}"), RECOVERY_TIMEOUT, || {
-                    let disks = self.brokers.iter().flat_map(|id| disks_of(*id));
-                    let disks = Vec::from_iter(disks.filter(|disk| disk.join(&name).exists()));
-                    Ok((disks.len() == BROKERS.len()).then_some(disks))
-                })?;
-                has_moved |= disks_of(NEW_BROKER).iter().any(|it| disks.contains(it));
-                let what = format!("the replicas of {name} to end at the same offset");
-                let (replicas, end) = wait_for(&what, RECOVERY_TIMEOUT, || {
-                    let replicas = disks.iter().map(|disk| Log::load(&disk.join(&name)));
-                    let replicas = replicas.collect::<Result<Vec<_>>>()?;
-                    let ends: Vec<i64> = replicas.iter().map(Log::end).collect();
-                    Ok(ends.iter().all(|end| *end == ends[0]).then_some((replicas, ends[0])))
-                })?;
-                ensure!(end > 0, "{name} has no readable batch");
-                bytes += logs::compare(&replicas.iter().collect::<Vec<_>>(), end)?.bytes;
-            }
-            ensure!(has_moved, "no partition of {topic} has moved to the new broker");
-        }
-        for disk in BROKERS.into_iter().flat_map(disks_of) {
-            let mut names = fs::read_dir(&disk)?.flatten().map(|entry| entry.file_name());
-            let is_used = names.any(|name| name.to_string_lossy().starts_with(TOPIC_PREFIX));
-            ensure!(is_used, "{} has no replica", disk.display());
-        }
-        Ok(format!("{bytes} equal bytes on each replica"))
     }
 }
