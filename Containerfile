@@ -1,6 +1,6 @@
 # Quorate's own image: one self-contained binary, without a shell.
 # Usage: docs/operating/containers.md
-ARG RUST=docker.io/library/rust:1.95-slim-bookworm
+ARG RUST=docker.io/library/rust:1.100-slim-bookworm
 
 FROM ${RUST} AS build
 # Only the JMX bridge needs Java. The overlay runs it under its base's.

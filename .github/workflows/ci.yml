@@ -16,7 +16,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The system tests create namespaces.
       options: --init --privileged
     steps:
@@ -37,7 +37,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with: {persist-credentials: false}
-      - run: rustup default 1.95
+      - run: rustup default 1.100
       - run: cargo test --locked -p quorate-core -p quorate-driver
       - run: cargo test --locked -p quorate-node --doc
       - run: 'ulimit -n 4096 && cargo test --locked -p quorate-node --test node app::'

@@ -13,7 +13,7 @@ jobs:
         part: [code, cluster]
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --privileged --ulimit nofile=65536
     steps:
       - uses: actions/checkout@v6

@@ -16,11 +16,14 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     container:
-      image: rust:1.95-bookworm
+      # The packages need at least this system's C library, so it is the oldest that they support.
+      image: rust:1.100-bookworm
       options: --init --privileged
     steps:
       - uses: actions/checkout@v6
         with: {persist-credentials: false}
+      - uses: ./.github/actions/setup
+        with: {cache: release}
       - run: .ci/release build "$GITHUB_REF_NAME"
         env:
           DEBFULLNAME: ${{ github.repository_owner }}

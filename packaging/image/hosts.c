@@ -11,6 +11,6 @@
 #error "the self-contained build needs glibc 2.34 or newer, which has both resolvers built in"
 #endif
 
-__attribute__((constructor)) static void use_built_in_resolvers(void) {
+[[gnu::constructor]] static void use_built_in_resolvers(void) {
     __nss_configure_lookup("hosts", "files dns");
 }

@@ -11,6 +11,7 @@ fi
 mkdir -p "$(dirname "$jar")"
 classes=$(mktemp -d "$jar.XXXXXX")
 trap 'rm -rf "$classes"' EXIT
+# The bridge runs on the JVM that the operator's Kafka uses, so it targets an old release.
 javac -J-XX:TieredStopAtLevel=1 --release 11 -Xlint:all,-options -Werror -d "$classes" \
     "$(dirname "$0")/QuorateJmxBridge.java"
 jar -J-XX:TieredStopAtLevel=1 --create --file "$jar" -C "$classes" .

@@ -13,9 +13,13 @@ runs:
     - uses: actions/setup-go@v6
       with: {go-version-file: xtask/porcupine/go.mod, cache: false}
     - uses: actions/setup-node@v6
-      with: {node-version: 22}
+      with: {node-version-file: xtask/page-lint/package.json}
+    - uses: actions/setup-java@v5
+      with: {distribution: temurin, java-version: 25}
     - uses: mamba-org/setup-micromamba@v3
       with: {init-shell: none}
+    - run: .ci/compilers /opt/compilers && echo /opt/compilers/bin >>"$GITHUB_PATH"
+      shell: bash
     # It keeps the downloads and the third-party crates, but none of ours.
     - uses: Swatinem/rust-cache@v2
       with:

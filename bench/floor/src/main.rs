@@ -15,7 +15,7 @@ use std::sync::{Condvar, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::fs::{fallocate, FallocateFlags};
+use rustix::fs::{FallocateFlags, fallocate};
 
 /// Quorate's default for `quorate.log.preallocate.bytes`.
 const PREALLOCATE_BYTES: u64 = 4 << 20;

@@ -1,5 +1,6 @@
 //! The messages between nodes. A frame is a 4-byte length and a message in postcard's encoding.
 
+use std::convert::Infallible;
 use std::io;
 use std::marker::PhantomData;
 
@@ -8,6 +9,7 @@ use openraft::raft::{
     AppendEntriesRequest, SnapshotResponse, StreamAppendResult, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotMetaOf, VoteOf};
+use postcard::ser_flavors::Flavor;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
@@ -44,6 +46,29 @@ pub(crate) fn connection<In, Out>(stream: TcpStream) -> io::Result<Connection<In
     Ok(Framed::with_capacity(stream, Frames(PhantomData), BUFFER_BYTES))
 }
 
+/// Serializes into a buffer. `postcard::to_extend` would copy a value one byte at a time.
+struct Append<'a>(&'a mut BytesMut);
+
+impl Flavor for Append<'_> {
+    type Output = ();
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
+
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn try_push(&mut self, byte: u8) -> Result<(), Infallible> {
+        self.0.put_u8(byte);
+        Ok(())
+    }
+
+    fn finalize(self) -> Result<(), Infallible> {
+        Ok(())
+    }
+}
+
 pub(crate) struct Frames<In, Out>(PhantomData<(In, Out)>);
 
 impl<In, Out: Serialize> Encoder<Out> for Frames<In, Out> {
@@ -52,7 +77,7 @@ impl<In, Out: Serialize> Encoder<Out> for Frames<In, Out> {
     fn encode(&mut self, message: Out, out: &mut BytesMut) -> io::Result<()> {
         let start = out.len();
         out.put_u32(0);
-        postcard::to_io(&message, out.writer()).map_err(io::Error::other)?;
+        postcard::serialize_with_flavor(&message, Append(out)).map_err(io::Error::other)?;
         let length = checked(out.len() - start - LENGTH_BYTES)? as u32;
         out[start..][..LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
         Ok(())

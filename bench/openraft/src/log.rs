@@ -165,7 +165,7 @@ impl<T: Serialize> Encode for Stored<T> {
         thread_local!(static BUFFER: RefCell<Vec<u8>> = RefCell::default());
         BUFFER.with_borrow_mut(|buffer| {
             buffer.resize(4, 0);
-            postcard::to_io(&self.0, &mut *buffer).map_err(io::Error::other)?;
+            postcard::serialize_with_flavor(&self.0, &mut *buffer).map_err(io::Error::other)?;
             let length = u32::try_from(buffer.len() - 4).map_err(io::Error::other)?;
             buffer[..4].copy_from_slice(&length.to_be_bytes());
             out.write_all(buffer).map(|()| buffer.len())

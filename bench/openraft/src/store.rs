@@ -165,7 +165,7 @@ impl RaftSnapshotBuilder<Types> for Frozen {
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Bytes>> {
         let map = Arc::clone(&self.map);
-        let bytes = spawn_blocking(move || postcard::to_stdvec(&*map)).await?;
+        let bytes = spawn_blocking(move || postcard::to_vec(&*map)).await?;
         let bytes = bytes.map_err(io::Error::other)?;
         let snapshot = Snapshot { meta: self.meta.clone(), snapshot: bytes.into() };
         self.file.save(snapshot.clone()).await?;
@@ -198,7 +198,7 @@ impl SnapshotFile {
         }
         let write = move || {
             let mut file = File::create(dir.join("snapshot.part"))?;
-            file.write_all(&postcard::to_stdvec(&snapshot.meta).map_err(io::Error::other)?)?;
+            file.write_all(&postcard::to_vec(&snapshot.meta).map_err(io::Error::other)?)?;
             file.write_all(&snapshot.snapshot)?;
             file.sync_data()?;
             fs::rename(dir.join("snapshot.part"), dir.join("snapshot"))?;

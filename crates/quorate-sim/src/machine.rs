@@ -107,7 +107,7 @@ pub(crate) const MAX_DISKS: u8 = 4;
 
 /// The id of a node's n-th directory, a letter as in the core's scripts: from A on, from N on for the second one.
 pub(crate) fn directory_id(index: usize, n: u8) -> DirectoryId {
-    let first = [b'A', b'N', b'a', b'n'][usize::from(n % MAX_DISKS)];
+    let first = b"ANan"[usize::from(n % MAX_DISKS)];
     let letter = first + u8::try_from(index % 13).unwrap_or(0);
     DirectoryId::from_bytes([letter; 16]).expect("it is not zero")
 }

@@ -81,12 +81,11 @@ impl Digest {
 
     /// Adds bytes.
     pub fn add_bytes(&mut self, bytes: &[u8]) {
-        let mut words = bytes.chunks_exact(8);
-        for word in &mut words {
-            self.add(u64::from_le_bytes(word.try_into().unwrap_or_default()));
+        let (words, rest) = bytes.as_chunks();
+        for word in words {
+            self.add(u64::from_le_bytes(*word));
         }
         let mut last = [0; 8];
-        let rest = words.remainder();
         last[..rest.len()].copy_from_slice(rest);
         self.add(u64::from_le_bytes(last));
         self.add(u64::try_from(bytes.len()).unwrap_or(u64::MAX));

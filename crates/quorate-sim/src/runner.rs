@@ -181,7 +181,8 @@ fn read(scenario: &Scenario, path: &Path) -> Result<(u64, Statistics, Duration)>
     if counts.len() != 2 * statistics.counts.len() {
         bail!("{} was written by another version: remove it to begin anew", path.display());
     }
-    for (sums, pair) in statistics.counts.iter_mut().zip(counts.chunks_exact(2)) {
+    let (pairs, _) = counts.as_chunks::<2>();
+    for (sums, pair) in statistics.counts.iter_mut().zip(pairs) {
         *sums = (pair[0], pair[1]);
     }
     Ok((*done, statistics, Duration::from_millis(*spent)))

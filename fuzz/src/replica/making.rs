@@ -425,7 +425,7 @@ pub(super) fn request(source: &mut Source<'_>, config: &Config, facts: &Facts) -
         5 => {
             let id = source.below(5);
             let id = NodeId(i32::try_from(id).unwrap_or(0));
-            let voter = ReplicaKey::new(id, Some(config.directory).filter(|_| id == ME));
+            let voter = ReplicaKey::new(id, (id == ME).then_some(config.directory));
             let replica =
                 ReplicaKey { directory: voter.directory.or(Some(directory_of(id))), ..voter };
             Request::Fetch(FetchRequest {

@@ -142,7 +142,7 @@ fn find<'a>(
     if may_delete {
         return Ok(topic);
     }
-    let name = Some(topic.name()).filter(|_| may_describe);
+    let name = may_describe.then_some(topic.name());
     Err(((name, target.1), Resource::Topic(topic.name()).denied()))
 }
 

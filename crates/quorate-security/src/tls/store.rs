@@ -210,7 +210,7 @@ fn too_many_entries() -> Problem {
 }
 
 fn lines<'a>(values: impl Iterator<Item = &'a str>) -> Content {
-    Content::new(values.flat_map(|value| value.bytes().chain([b'\n'])).collect())
+    Content::new(values.flat_map(|value| value.bytes().chain(*b"\n")).collect())
 }
 
 pub(super) fn unreadable(error: io::Error) -> Problem {

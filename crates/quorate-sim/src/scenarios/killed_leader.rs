@@ -23,8 +23,8 @@ fn plan(random: &mut Random) -> Plan {
         plan.propose_every(random, SECOND, gap);
     }
     if random.percent(40) {
-        for node in 0..voters {
-            plan.hints[node] = random.percent(50);
+        for has_hints in &mut plan.hints[..voters] {
+            *has_hints = random.percent(50);
         }
     }
     for n in 0..KILLS {

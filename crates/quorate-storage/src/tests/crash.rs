@@ -99,8 +99,8 @@ impl History {
         let mut durable = 0;
         let result = loop {
             let more = (submitted + 1 + random.below(in_a_row)).min(self.writes.len());
-            for n in submitted..more {
-                queue.push_back((WriteId(n as u64 + 1), self.writes[n].clone()));
+            for (n, write) in self.writes.iter().enumerate().take(more).skip(submitted) {
+                queue.push_back((WriteId(n as u64 + 1), write.clone()));
             }
             submitted = more;
             if queue.is_empty() {

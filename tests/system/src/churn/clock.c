@@ -17,11 +17,11 @@ static const volatile int64_t *offset;
 static int (*real_clock_gettime)(clockid_t, struct timespec *);
 static long (*real_syscall)(long, ...);
 
-__attribute__((constructor)) static void initialize(void) {
+[[gnu::constructor]] static void initialize() {
     real_clock_gettime = dlsym(RTLD_NEXT, "clock_gettime");
     real_syscall = dlsym(RTLD_NEXT, "syscall");
     int file = open(getenv("CLOCK_OFFSET_FILE"), O_RDONLY);
-    offset = mmap(NULL, sizeof *offset, PROT_READ, MAP_SHARED, file, 0);
+    offset = mmap(nullptr, sizeof *offset, PROT_READ, MAP_SHARED, file, 0);
     if (offset == MAP_FAILED) abort();
     close(file);
 }

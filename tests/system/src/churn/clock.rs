@@ -24,7 +24,7 @@ impl Clock {
     pub(super) fn build(dir: &Path) -> Result<Clock> {
         let library = dir.join("clock.so");
         let mut compiler = Command::new("cc");
-        compiler.args(["-shared", "-fPIC", "-O2", "-Wall", "-o"]).arg(&library);
+        compiler.args(["-std=c23", "-shared", "-fPIC", "-O2", "-Wall", "-o"]).arg(&library);
         compiler.arg(root().join("tests/system/src/churn/clock.c")).arg("-ldl");
         stdout_of(&mut compiler).context("cannot compile the clock library")?;
         let path = dir.join("clock-offset");

@@ -120,7 +120,8 @@ impl<'a> Run<'a> {
                        -Dorg.slf4j.simpleLogger.log.kafka.network.Processor=debug";
         let java = NodeSpec::java(release).properties(SMALL_JVM).kafka_opts(logging);
         cluster.replace(JAVA, controller.apply(java))?;
-        let secure_broker = Some(format!("{HOST}:{}", free_port()?)).filter(|_| setup.has_scram());
+        let secure_broker =
+            if setup.has_scram() { Some(format!("{HOST}:{}", free_port()?)) } else { None };
         if let Some(secure) = &secure_broker {
             broker.add_listener(&setup, &cluster.node(BROKER)?.endpoint(), secure);
         }

@@ -64,7 +64,7 @@ impl Timers {
     /// The number of partitions that are as much work, beside these timers, as `short` are beside the
     /// short ones.
     pub(crate) fn partitions(self, short: u64) -> usize {
-        let factor = Timers::SHORT.divisor.get() / self.divisor.get();
+        let factor = Timers::SHORT.divisor.get() / self.divisor;
         usize::try_from(short * u64::from(factor)).expect("there are few partitions")
     }
 }

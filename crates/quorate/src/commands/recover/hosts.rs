@@ -178,11 +178,9 @@ impl Run<'_> {
         let items = absent
             .iter()
             .map(|it| format!("{}: {}", it.host.label, it.reason().replace("\n  ", "; ")));
-        draft
-            .plan
-            .risks
-            .0
-            .extend(Some((Kind::UnreachableHosts, items.collect())).filter(|_| !absent.is_empty()));
+        if !absent.is_empty() {
+            draft.plan.risks.0.insert(Kind::UnreachableHosts, items.collect());
+        }
         let rollout = Rollout {
             plan_id: draft.plan.file.manifest.id.clone(),
             options: choices,
