@@ -54,7 +54,7 @@ fn check_java() -> Result<()> {
     let mut java = Command::new("java");
     java.arg("-version").stdin(Stdio::null());
     let said = java.output().context(
-        "java does not start; Apache Kafka needs a JDK of 17 or newer: apt install openjdk-17-jdk-headless",
+        "java does not start; Apache Kafka needs a JDK of 17 or newer: apt install default-jdk-headless",
     )?;
     let text = String::from_utf8_lossy(&said.stderr).into_owned();
     let major = text
@@ -234,6 +234,9 @@ impl Release {
         java.args(options);
         java.args(["-XX:-UsePerfData", "-XX:+ExitOnOutOfMemoryError"]);
         java.arg("-Djava.net.preferIPv4Stack=true");
+        // Java 25 otherwise warns on stderr when Kafka unmaps an index, and checks take that for a
+        // complaint of the tool. Java 17 ignores the property, but would refuse the equivalent flag.
+        java.arg("-Dsun.misc.unsafe.memory.access=allow");
         java.arg("-Dorg.slf4j.simpleLogger.showDateTime=true");
         java.arg("-Dorg.slf4j.simpleLogger.dateTimeFormat=yyyy-MM-dd HH:mm:ss.SSS");
         java.arg("-cp").arg(self.libs().join("*"));

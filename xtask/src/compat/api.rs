@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::reexports;
 use crate::step::{cargo, output, root, succeed, target};
 
-/// A release that reads the rustdoc JSON of Rust 1.95.
+/// A release that reads the rustdoc JSON of Rust 1.100.
 const TOOL: &str = "cargo-semver-checks@0.51.0";
 
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --cap-lints=allow \
