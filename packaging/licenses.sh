@@ -33,6 +33,10 @@ printf '%s\n' "$linked" | sed '/^quorate[ -]/d; s/ (\*)$//' | LC_ALL=C sort -u |
             serde=$(printf '%s\n' "$manifests" | sed -n '/#serde@/{n;p;q;}')
             sed -n 's/^authors = \["\(.*\)"\]$/Copyright (c) \1\n/p' "$manifest" |
                 cat - "$(dirname "$serde")/LICENSE-MIT" >"$out/$crate/LICENSE-MIT"
+        elif [ -z "$(ls "$out/$crate")" ] && [ "$name:$license" = mimalloc:MIT ]; then
+            # Its sources refer to the text of their repository, which only its C library ships.
+            library=$(printf '%s\n' "$manifests" | sed -n '/#libmimalloc-sys@/{n;p;q;}')
+            install -m 644 "$(dirname "$library")/mimalloc/LICENSE" "$out/$crate"
         elif [ -z "$(ls "$out/$crate")" ]; then
             # Unlike the other licences, this one's text names no copyright holder.
             case $license in
