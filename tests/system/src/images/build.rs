@@ -22,7 +22,7 @@ const SYSTEM: [&str; 6] = ["/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/alte
 /// The stand-in for Rust's image. Its files are mounts.
 const RUST: &str = "
 FROM scratch
-ENV PATH=/toolchain/bin:/usr/bin:/bin CARGO_HOME=/cargo CARGO_NET_OFFLINE=true
+ENV PATH=/toolchain/bin:/jdk/bin:/usr/bin:/bin CARGO_HOME=/cargo CARGO_NET_OFFLINE=true
 ";
 
 /// The stand-in for Kafka's image. Its shell, Java and jars are mounts.
@@ -61,6 +61,7 @@ pub(super) fn own_with(stage: &Stage, arguments: &[&str]) -> Result<Image> {
         let cargo = cargo.or_else(|| Some(env::home_dir()?.join(".cargo"))).context("no home")?;
         let mut mounts = system()?;
         mounts.push((toolchain.trim().into(), "/toolchain".into()));
+        mounts.push((jdk()?, "/jdk".into()));
         mounts.extend([(cargo, "/cargo".into()), (stage.binary.clone(), "/binary".into())]);
         let mut build = build("quorate");
         for (from, to) in mounts {
@@ -100,13 +101,17 @@ pub(super) fn kafka() -> Result<Image> {
     fs::write(files.join("start"), START)?;
     stand_in("kafka", KAFKA_IMAGE)?;
 
-    let java = stdout_of(Command::new("sh").args(["-c", "command -v java"]))?;
-    let java = Path::new(java.trim()).canonicalize()?;
-    let jdk = java.ancestors().nth(2).context("java is not in a JDK")?;
     let mut mounts = system()?;
-    mounts.push((share(jdk, "jdk")?, JAVA_HOME.into()));
+    mounts.push((share(&jdk()?, "jdk")?, JAVA_HOME.into()));
     mounts.push((share(&Release::installed(KAFKA)?.libs(), "jars")?, "/opt/kafka/libs".into()));
     unpack("kafka", mounts)
+}
+
+/// Returns the JDK of the `java` in PATH, which need not be Debian's.
+fn jdk() -> Result<PathBuf> {
+    let java = stdout_of(Command::new("sh").args(["-c", "command -v java"]))?;
+    let java = Path::new(java.trim()).canonicalize()?;
+    Ok(java.ancestors().nth(2).context("java is not in a JDK")?.to_owned())
 }
 
 fn system() -> Result<Vec<(PathBuf, PathBuf)>> {
