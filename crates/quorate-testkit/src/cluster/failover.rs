@@ -1,9 +1,16 @@
 //! Moving leadership between controllers without changing their settings.
 
-use anyhow::{Result, bail, ensure};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
 
 use super::ProcessCluster;
 use crate::{Description, End, Signal, TIMEOUT, wait_for};
+
+/// How long a paused voter's socket can still receive records. Its last Fetch, which may be a
+/// stream of many responses, stays open for up to 500 ms. The rest allows for a late timer.
+const OPEN_FETCH: Duration = Duration::from_millis(600);
 
 impl ProcessCluster {
     /// Waits until a line of a node's log contains `text`.
@@ -39,7 +46,8 @@ impl ProcessCluster {
         ensure!(rivals.len() <= 1, "cannot choose {successor:?} as the successor in {before:?}");
         if let Some(&rival) = rivals.first() {
             self.process(rival)?.signal(Signal::STOP)?;
-            self.wait_for_commits(before.leader)?;
+            thread::sleep(OPEN_FETCH);
+            self.wait_for_commit(before.leader)?;
         }
         before_kill()?;
         self.end(before.leader, End::Kill)?;
@@ -53,34 +61,32 @@ impl ProcessCluster {
 
     /// Makes one of three running voters the leader, with [`ProcessCluster::fail_over`].
     pub fn elect(&mut self, id: i32) -> Result<Description> {
+        let mut now = self.wait_for_voters()?;
         for _ in 0..5 {
-            let now = self.wait_for_voters()?;
             if now.leader == id {
-                return Ok(now);
+                break;
             }
             self.fail_over(&now, Some(id), || Ok(()))?;
+            now = self.wait_for_voters()?;
         }
-        bail!("controller {id} does not become the leader")
+        ensure!(now.leader == id, "controller {id} does not become the leader");
+        Ok(now)
     }
 
-    /// Waits for two more appends to commit, or until the node stops leading. The first append
-    /// can still reach a paused voter, in the response to its pending Fetch request.
-    fn wait_for_commits(&mut self, leader: i32) -> Result<()> {
+    /// Waits for another append to commit, or until the node stops leading.
+    fn wait_for_commit(&mut self, leader: i32) -> Result<()> {
         let mut probe = self.probe(leader)?;
-        for _ in 0..2 {
-            let mut log_end = None;
-            wait_for("the leader to commit another append", TIMEOUT, || {
-                self.check()?;
-                Ok(match probe.describe() {
-                    Ok(Some(now)) => {
-                        log_end = log_end.or(now.log_ends.iter().copied().max());
-                        (Some(now.high_watermark) > log_end).then_some(())
-                    }
-                    Ok(None) => Some(()),
-                    Err(_) => None,
-                })
-            })?;
-        }
-        Ok(())
+        let mut log_end = None;
+        wait_for("the leader to commit another append", TIMEOUT, || {
+            self.check()?;
+            Ok(match probe.describe() {
+                Ok(Some(now)) => {
+                    log_end = log_end.or(now.log_ends.iter().copied().max());
+                    (Some(now.high_watermark) > log_end).then_some(())
+                }
+                Ok(None) => Some(()),
+                Err(_) => None,
+            })
+        })
     }
 }
