@@ -7,7 +7,7 @@ use quorate_core::Offset;
 use quorate_wire::Uuid;
 use quorate_wire::metadata::{MetadataRecord, PartitionChangeRecord, PartitionRecord};
 
-use super::plans::{self, Moves, PLAN, RATE, STATE, THROTTLED};
+use super::plans::{self, Moves, THROTTLED};
 
 /// A topic id and a partition index.
 pub(super) type PartitionKey = (Uuid, i32);
@@ -255,13 +255,13 @@ impl Model {
                     None => self.demoted.remove(&broker),
                 };
             }
-            MetadataRecord::Config(record) if [PLAN, RATE, STATE].contains(&&*record.name) => {
+            MetadataRecord::Config(record) if plans::is_config(&record.name) => {
                 let configs = Rc::make_mut(&mut self.plan_configs);
                 match &record.value {
                     Some(value) => configs.insert(record.name.clone(), value.clone()),
                     None => configs.remove(&record.name),
                 };
-                self.moves = Rc::new(plans::parse(configs.get(PLAN).map_or("", String::as_str)));
+                self.moves = Rc::new(plans::parse(configs));
             }
             MetadataRecord::FeatureLevel(record) if record.name == ELR_FEATURE => {
                 self.has_elr = record.feature_level > 0;

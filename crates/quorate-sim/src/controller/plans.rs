@@ -9,6 +9,8 @@ use super::model::{BROKER_RESOURCE, Model, PartitionKey, TOPIC_RESOURCE};
 use super::rpc::{Body, Request};
 use crate::random::Random;
 
+/// A long plan continues in further configs with this prefix. [`PLAN`] is the first.
+pub(super) const PLAN_PREFIX: &str = "quorate.moves.plan.";
 pub(super) const PLAN: &str = "quorate.moves.plan.000";
 pub(super) const STATE: &str = "quorate.moves.state";
 pub(super) const RATE: &str = "follower.replication.throttled.rate";
@@ -18,9 +20,16 @@ pub(super) const RUNNING: &str = "running:9000000000000000";
 /// The old and the new replicas of each partition.
 pub(super) type Moves = BTreeMap<PartitionKey, [Vec<i32>; 2]>;
 
+/// Whether a config belongs to a stored plan.
+pub(super) fn is_config(name: &str) -> bool {
+    name.starts_with(PLAN_PREFIX) || [RATE, STATE].contains(&name)
+}
+
 /// Reads a plan without the controller's code.
-pub(super) fn parse(text: &str) -> Moves {
-    let moves = text.split(' ').filter_map(|word| word.strip_prefix("move=")).map(|text| {
+pub(super) fn parse(configs: &BTreeMap<String, String>) -> Moves {
+    let chunks = configs.iter().filter(|(name, _)| name.starts_with(PLAN_PREFIX));
+    let words = chunks.flat_map(|(_, text)| text.split(' '));
+    let moves = words.filter_map(|word| word.strip_prefix("move=")).map(|text| {
         let fields: Vec<_> = text.split(':').collect();
         let number = |text: &str| text.parse::<i32>().expect("a number");
         let lists = [2, 3].map(|at| fields[at].split(',').map(number).collect());

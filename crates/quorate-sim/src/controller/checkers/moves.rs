@@ -4,7 +4,7 @@ use quorate_wire::metadata::MetadataRecord;
 
 use super::records::{Change, Election, rule};
 use crate::controller::model::{NO_LEADER, PartitionKey};
-use crate::controller::plans::{PLAN, RATE, STATE};
+use crate::controller::plans::{PLAN, PLAN_PREFIX, RATE, STATE};
 
 pub(crate) const NAME: &str = "planned-moves";
 
@@ -12,13 +12,15 @@ impl Change<'_> {
     pub(crate) fn check_moves(&self, record: &MetadataRecord) -> Result<(), String> {
         let result = match record {
             MetadataRecord::PartitionChange(it) => self.planned((it.topic_id, it.partition_id)),
-            MetadataRecord::Config(it) if it.name == PLAN => self.plan(it.value.as_deref()),
+            MetadataRecord::Config(it) if it.name.starts_with(PLAN_PREFIX) => {
+                self.plan(&it.name, it.value.as_deref())
+            }
             _ => Ok(()),
         };
         result.map_err(|violation| format!("{violation}: {record:?}"))
     }
 
-    fn plan(&self, text: Option<&str>) -> Result<(), &'static str> {
+    fn plan(&self, chunk: &str, text: Option<&str>) -> Result<(), &'static str> {
         let model = self.after;
         let Some(text) = text else {
             let has_list = model.topics.values().any(|topic| topic.throttled.is_some());
@@ -28,7 +30,7 @@ impl Change<'_> {
             );
         };
         rule(
-            self.before.plan_configs.get(PLAN).is_none_or(|old| old == text),
+            self.before.plan_configs.get(chunk).is_none_or(|old| old == text),
             "a plan replaces another",
         )?;
         let heals = |(key, [from, to]): (&PartitionKey, &[Vec<i32>; 2])| {
@@ -39,8 +41,10 @@ impl Change<'_> {
                     .iter()
                     .any(|id| !to.contains(id) && (model.brokers[id].is_fenced || is_lost(id)))
         };
+        let is_healing =
+            model.plan_configs.get(PLAN).is_some_and(|head| head.contains("kind=heal"));
         rule(
-            !text.contains("kind=heal") || model.moves.iter().all(heals),
+            !is_healing || model.moves.iter().all(heals),
             "healing moves a partition that has no dead replica",
         )
     }
