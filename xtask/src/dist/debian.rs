@@ -50,7 +50,12 @@ pub(super) fn build(prefix: &Path, version: &str, work: &Path, out: &Path) -> Re
 fn library_dependencies(work: &Path, binary: &Path) -> Result<String> {
     // dpkg-shlibdeps runs only in a source package.
     fs::write(work.join("debian/control"), "Source: quorate\n")?;
-    let line = stdout_of(Command::new("dpkg-shlibdeps").arg("-O").arg(binary).current_dir(work))?;
+    // Search Debian's libraries first. A GCC from outside Debian can put its own libgcc before
+    // them in the loader's path, and no package provides that file.
+    let multiarch = stdout_of(Command::new("dpkg-architecture").arg("-qDEB_HOST_MULTIARCH"))?;
+    let mut shlibdeps = Command::new("dpkg-shlibdeps");
+    shlibdeps.arg(format!("-l/lib/{}", multiarch.trim())).arg("-O").arg(binary);
+    let line = stdout_of(shlibdeps.current_dir(work))?;
     let list = line.trim().strip_prefix("shlibs:Depends=");
     Ok(list.with_context(|| format!("dpkg-shlibdeps printed {line:?}"))?.to_owned())
 }
