@@ -23,6 +23,7 @@ pub(crate) struct Options {
 enum Step {
     Format,
     Lengths,
+    Locks,
     Licences,
     Duplicates,
     Clippy,
@@ -34,6 +35,8 @@ enum Step {
 const FLOOR: &str = "bench/floor/Cargo.toml";
 /// The manifest of the store on openraft. Only `bench kv` compiles it, and runs its clippy.
 pub(crate) const OPENRAFT: &str = "bench/openraft/Cargo.toml";
+/// The manifests of the workspaces besides the main one.
+const OTHER_WORKSPACES: [&str; 3] = [FLOOR, OPENRAFT, crate::sqlite::MANIFEST];
 
 /// Runs the steps in order, up to the first that fails.
 pub(crate) fn run(options: &Options) -> Result<String> {
@@ -43,6 +46,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         step("ci", &name_of(selected), || match selected {
             Step::Format => format(),
             Step::Lengths => lengths::check(),
+            Step::Locks => dependencies::check_locks(),
             Step::Licences => dependencies::check_licences(),
             Step::Duplicates => dependencies::check_duplicates(),
             Step::Clippy => clippy(),
@@ -55,8 +59,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
 
 fn format() -> Result<String> {
     succeed(cargo().args(["fmt", "--all", "--check"]))?;
-    // Workspaces of their own.
-    for manifest in [FLOOR, OPENRAFT, crate::sqlite::MANIFEST] {
+    for manifest in OTHER_WORKSPACES {
         succeed(cargo().args(["fmt", "--manifest-path", manifest, "--check"]))?;
     }
     Ok(String::new())

@@ -1,11 +1,24 @@
-//! Checks the dependencies against `deny.toml`, with cargo-deny.
+//! Checks the dependencies: that the lock files are current, and the rules of `deny.toml`.
 
 use anyhow::{Context, Result};
 
+use super::OTHER_WORKSPACES;
 use crate::step::{cargo, output, succeed};
 
 const INSTALL: &str = "cannot run cargo-deny; install it with `cargo install --locked \
     cargo-deny@0.19.0`, or take the prebuilt package from conda-forge";
+
+/// Checks the lock files of the other workspaces. A changed dependency of our libraries can outdate
+/// them, and the gate does not build them all.
+pub(super) fn check_locks() -> Result<String> {
+    for manifest in OTHER_WORKSPACES {
+        let update = ["update", "--workspace", "--manifest-path", manifest];
+        succeed(cargo().args(update).args(["--locked", "--quiet"])).with_context(|| {
+            format!("if the lock file is outdated, run `cargo {}`", update.join(" "))
+        })?;
+    }
+    Ok(format!("{} lock files", OTHER_WORKSPACES.len()))
+}
 
 /// Checks every package of the workspace.
 pub(super) fn check_licences() -> Result<String> {
