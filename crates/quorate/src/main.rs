@@ -109,6 +109,7 @@ enum Command {
 
 fn main() -> ExitCode {
     memory::suspend_huge_pages();
+    memory::release_small_ranges();
     quorate_core::wording::use_controller_terms();
     if launcher::is_active() {
         return exit_code(launcher::run());

@@ -15,6 +15,22 @@ const LARGE_IMAGE: usize = 200_000;
 /// Whether this process has disabled huge pages. If its parent has, they stay disabled.
 static IS_SUSPENDED: AtomicBool = AtomicBool::new(false);
 
+/// Makes mimalloc return small free ranges to the system.
+///
+/// On a system with huge pages, mimalloc otherwise returns only free ranges of 2 MiB, even if this
+/// process uses no huge pages. The smaller ranges then add 20 to 30 MiB to a busy node over time.
+pub(crate) fn release_small_ranges() {
+    #[cfg(feature = "mimalloc")]
+    {
+        use mimalloc::sys::mi_option_arena_purge_min_size as MIN_RANGE_KIB;
+        // Any other value comes from the environment.
+        if mimalloc::option_get(MIN_RANGE_KIB) == 0 {
+            // This is the unit in which mimalloc manages its memory.
+            mimalloc::option_set(MIN_RANGE_KIB, 64);
+        }
+    }
+}
+
 /// Disables huge pages. Call it before anything is allocated.
 pub(crate) fn suspend_huge_pages() {
     IS_SUSPENDED.store(set_disabled(true), Relaxed);
