@@ -341,7 +341,8 @@ fn two_quorums_with_the_same_node_ids_do_not_keep_deposing_each_other() {
     // sides can go on undisturbed, so the old side holds another election.
     wait_until("node 1 to halt", || {
         let old_leader = wait_for_commit(&old, &[2, 3]);
-        let new_leader = wait_for_commit(&new, &[2, 3]);
+        // Until node 1 halts, it can lead its own side.
+        let new_leader = wait_for_commit(&new, &[1, 2, 3]);
         let has_halted = fs::read_to_string(new.node(1).unwrap().log()).unwrap().contains(HALTED);
         if !has_halted && old_leader.epoch <= new_leader.epoch {
             restart(&mut old, old_leader.node_id, "");
