@@ -358,9 +358,11 @@ fn two_quorums_with_the_same_node_ids_do_not_keep_deposing_each_other() {
         restart(&mut new, leader.node_id, "");
     }
     // Its leader has reached node 1, but the old leader cannot learn that epoch from there.
+    // The log is no evidence, because it has only one warning a minute about each peer.
     wait_until("a rejected request", || {
-        let logs = [2, 3].map(|id| fs::read_to_string(new.node(id).unwrap().log()).unwrap());
-        logs.iter().any(|log| log.contains("error=BROKER_NOT_AVAILABLE"))
+        let views = [2, 3].into_iter().filter_map(|id| view(&new, id));
+        let mut links = views.flat_map(|view| view.diagnostics().unwrap().links.unwrap());
+        links.any(|link| link.node_id == 1 && link.reason.contains("BROKER_NOT_AVAILABLE"))
     });
     assert_eq!(view(&new, 1).unwrap().epoch, halted_in);
     wait_for_commit(&old, &[2, 3]);
