@@ -35,6 +35,8 @@ const SOURCES: [(&str, &str); 3] = [
     ("Pki.java", include_str!("Pki.java")),
     ("Variations.java", include_str!("Variations.java")),
 ];
+/// Quorate keeps the limit of Java 17, which Kafka supports. Java 25 allows a client only eight.
+const CHAIN_LIMIT: &str = "-Djdk.tls.server.maxInboundCertificateChainLength=10";
 const REVOCATION: &str =
     "-Dcom.sun.net.ssl.checkRevocation=true -Dcom.sun.security.enableCRLDP=true";
 
@@ -79,7 +81,7 @@ pub(super) fn run(stage: &Stage, release: &Release) -> Result<String> {
     let (mut faults, mut counts) = (Vec::new(), [0; 4]);
     for (options, count) in [("", RANDOM_CHAINS), (REVOCATION, RANDOM_CHAINS / 4)] {
         let mut java = java_program(release, &stage.dir, &SOURCES)?;
-        java.args(options.split_whitespace()).arg("Chains").arg(&stage.dir);
+        java.arg(CHAIN_LIMIT).args(options.split_whitespace()).arg("Chains").arg(&stage.dir);
         let output = output_of(java.args(["1", &count.to_string()]), GENERATION)?;
         ensure!(output.status.success(), "Chains: {}", String::from_utf8_lossy(&output.stderr));
         for line in String::from_utf8(output.stdout)?.lines() {
