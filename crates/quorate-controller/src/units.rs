@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use bytesize::ByteSize;
 
-/// humantime can panic on a sum of exactly `u64::MAX` seconds, which takes more text than this.
-const MAX_DURATION_BYTES: usize = 20;
+/// Nanoseconds in a second.
+const SECOND: u128 = 1_000_000_000;
 
 /// The meaning of a bare number.
 #[derive(Clone, Copy, Debug)]
@@ -35,23 +35,61 @@ impl Unit {
     /// Reads a bare integer, or a number with a unit.
     pub fn parse(self, text: &str) -> Option<u64> {
         let text = text.trim();
-        let duration = |unit_ns| {
-            // To humantime, M is a month, and "1 30s" is 130 s.
-            let mut after_spaces = text.split_whitespace().skip(1);
-            let is_clear = text.len() <= MAX_DURATION_BYTES
-                && !text.contains('M')
-                && after_spaces.all(|it| it.starts_with(char::is_alphabetic));
-            let duration = is_clear.then(|| humantime::parse_duration(text))?.ok()?;
-            duration.as_nanos().div_ceil(unit_ns).try_into().ok()
-        };
+        let duration = |unit_ns| parse_duration_ns(text)?.div_ceil(unit_ns).try_into().ok();
         text.parse().ok().or_else(|| match self {
             _ if !text.ends_with(char::is_alphabetic) => None,
             Unit::Bytes => text.parse::<ByteSize>().ok().map(|it| it.0),
             Unit::BytesPerSecond => Unit::Bytes.parse(text.strip_suffix("/s").unwrap_or(text)),
-            Unit::Milliseconds => duration(1_000_000),
-            Unit::Seconds => duration(1_000_000_000),
+            Unit::Milliseconds => duration(SECOND / 1000),
+            Unit::Seconds => duration(SECOND),
         })
     }
+}
+
+/// Reads a sum of numbers with units, such as `90 s` or `1.5h30m`.
+///
+/// Released configurations can have the units in any order and fractions of a day, which jiff rejects.
+fn parse_duration_ns(mut text: &str) -> Option<u128> {
+    let mut sum: u128 = 0;
+    while !text.is_empty() {
+        let (number, rest) = text.split_at(text.find(char::is_alphabetic)?);
+        let unit_end = rest.find(|character: char| !character.is_alphabetic());
+        let (unit, rest) = rest.split_at(unit_end.unwrap_or(rest.len()));
+        sum = sum.checked_add(multiply_decimal(number.trim_end(), duration_unit_ns(unit)?)?)?;
+        text = rest;
+    }
+    Some(sum)
+}
+
+/// Multiplies a number such as `2` or `1.5`, and rounds up. Floats could round an exact result up.
+fn multiply_decimal(number: &str, factor: u128) -> Option<u128> {
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
+    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
+    if !is_digits(whole) || !is_digits(fraction) {
+        return None;
+    }
+    let numerator: u128 = format!("{whole}{fraction}").parse().ok()?;
+    let denominator = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+    Some(numerator.checked_mul(factor)?.div_ceil(denominator))
+}
+
+/// `M` is no unit, because it could mean a minute or a month.
+fn duration_unit_ns(name: &str) -> Option<u128> {
+    const DAY: u128 = 24 * 60 * 60 * SECOND;
+    Some(match name {
+        "ns" | "nsec" | "nanos" => 1,
+        "us" | "µs" | "usec" => 1000,
+        "ms" | "msec" | "millis" => SECOND / 1000,
+        "s" | "sec" | "secs" | "second" | "seconds" => SECOND,
+        "m" | "min" | "mins" | "minute" | "minutes" => 60 * SECOND,
+        "h" | "hr" | "hrs" | "hour" | "hours" => 60 * 60 * SECOND,
+        "d" | "day" | "days" => DAY,
+        "w" | "wk" | "wks" | "week" | "weeks" => 7 * DAY,
+        // On average, a month has 30.44 days and a year 365.25.
+        "month" | "months" => DAY * 3044 / 100,
+        "y" | "yr" | "yrs" | "year" | "years" => DAY * 36525 / 100,
+        _ => return None,
+    })
 }
 
 /// Replaces a key's value by the bare number, if it has a unit that the key accepts.
@@ -82,6 +120,14 @@ mod tests {
             (Unit::Bytes, "1MiB/s", None),
             (Unit::Seconds, "90,90s,90 s,1.5m,1m30s,89001ms", Some(90)),
             (Unit::Milliseconds, "3600000,1h,60min", Some(3_600_000)),
+            (Unit::Milliseconds, "1.1s,100ms1s,1s99001us,1099999999ns,1100000µs", Some(1100)),
+            (Unit::Seconds, "1.5d,36 hours,0.5day24h,12hr1 d,2160mins", Some(129_600)),
+            (Unit::Seconds, "1w,1week,7days", Some(604_800)),
+            (Unit::Seconds, "1month", Some(2_630_016)),
+            (Unit::Seconds, "1y,0.5yr0.5years", Some(31_557_600)),
+            (Unit::Seconds, "18446744073709551615s", Some(u64::MAX)),
+            (Unit::Seconds, "1.s,.5s,1.2.3s,+1s,1m30,1m s,1m-1s,1S,1e3s", None),
+            (Unit::Seconds, "99999999999999999999999999999999999y", None),
             (Unit::Seconds, ",s,-1s,1.5,5M,5MiB,1 30s,5é,18446744073709551615s1000ms", None),
         ] {
             for text in texts.split(',') {
