@@ -17,7 +17,10 @@ use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use quorate_testkit::{ClusterBuilder, End, NodeSpec, ProcessCluster, Release, Signal, Tools};
+use quorate_admin::block_on;
+use quorate_testkit::{
+    ClusterBuilder, End, NodeSpec, ProcessCluster, Release, Signal, TIMEOUT, Tools, wait_for,
+};
 
 use self::clients::Clients;
 use self::observe::EarlyFencings;
@@ -155,6 +158,18 @@ impl KafkaCluster {
     /// Waits until the committed metadata satisfies a condition.
     pub(crate) fn wait(&mut self, what: &str, holds: impl FnMut(&History) -> bool) -> Result<()> {
         self.history.wait(&mut self.nodes, what, holds)
+    }
+
+    /// Waits until these brokers have fetched from the leader all that is committed now.
+    pub(crate) fn wait_for_observers(&mut self, brokers: &[i32]) -> Result<()> {
+        let committed = self.wait_for_leader(0)?.high_watermark;
+        let admin = self.admin().with_timeout(TIMEOUT);
+        wait_for("the brokers to fetch the metadata", TIMEOUT, || {
+            let mut observers = block_on(admin.leader())?.partition.observers;
+            observers.retain(|observer| observer.log_end_offset >= committed);
+            let has_fetched = |&id| observers.iter().any(|observer| observer.replica_id == id);
+            Ok(brokers.iter().all(has_fetched).then_some(()))
+        })
     }
 
     /// Announces that a broker is about to stop, and so must be fenced.

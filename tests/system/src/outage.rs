@@ -196,7 +196,7 @@ impl Site {
         wait_for_partitions(cluster, count, "the preferred leaders", is_balanced)?;
         self.connect_to_victim(has_probes)?;
         self.connections.values().try_for_each(Connections::wait_until_open)?;
-        self.wait_for_observers()?;
+        self.cluster.wait_for_observers(&BROKERS)?;
         self.producers.iter().for_each(|it| it.set_sending(true));
         // After one more message for each partition, the producers know the new leaders.
         sleep(self.pause * 20);
@@ -317,18 +317,6 @@ impl Site {
         self.producers.iter_mut().try_for_each(Producer::flush)?;
         let [_, java] = &mut self.producers;
         java.wait_for_consumer_and_transaction()
-    }
-
-    /// Waits until all brokers have found the active controller, and have its log.
-    fn wait_for_observers(&mut self) -> Result<()> {
-        let committed = self.cluster.wait_for_leader(0)?.high_watermark;
-        let admin = self.cluster.admin().with_timeout(TIMEOUT);
-        wait_for("the brokers to fetch the metadata", TIMEOUT, || {
-            let mut observers = block_on(admin.leader())?.partition.observers;
-            observers.retain(|it| it.log_end_offset >= committed);
-            let has_fetched = |id| observers.iter().any(|it| it.replica_id == id);
-            Ok(BROKERS.into_iter().all(has_fetched).then_some(()))
-        })
     }
 
     /// Returns the controllers, with the active one last.

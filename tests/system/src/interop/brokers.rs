@@ -173,7 +173,11 @@ impl Run {
     fn kill_controller(&mut self, change_implementation: bool) -> Result<()> {
         let before = self.cluster.wait_for_voters()?;
         let other = (1..=3).find(|&id| (id > self.ours) != (before.leader > self.ours));
-        self.cluster.fail_over(&before, other.filter(|_| change_implementation), || {
+        let successor = other.filter(|_| change_implementation);
+        if successor.is_some() {
+            self.wait_for_unfenced_brokers()?;
+        }
+        self.cluster.fail_over(&before, successor, || {
             self.clients.burst()?;
             // Varies how far the next CreateTopics request has come.
             thread::sleep(Duration::from_millis((self.kills % 10).into()));
@@ -181,6 +185,16 @@ impl Run {
         })?;
         self.kills += 1;
         Ok(())
+    }
+
+    /// Waits until the running, unfenced brokers know the leader. Choosing a successor pauses a
+    /// voter, which may be the previous leader. A broker that still takes that voter for the leader
+    /// can send no heartbeat for a whole session, and is then rightly fenced.
+    fn wait_for_unfenced_brokers(&mut self) -> Result<()> {
+        let mut brokers = self.cluster.running();
+        let registrations = &self.cluster.read_log()?.brokers;
+        brokers.retain(|id| registrations.get(id).is_some_and(|broker| !broker.fenced));
+        self.cluster.wait_for_observers(&brokers)
     }
 
     fn verify(&mut self, check: &str) -> Result<()> {
