@@ -173,7 +173,7 @@ impl Run {
     fn kill_controller(&mut self, change_implementation: bool) -> Result<()> {
         let before = self.cluster.wait_for_voters()?;
         let other = (1..=3).find(|&id| (id > self.ours) != (before.leader > self.ours));
-        let successor = other.filter(|_| change_implementation);
+        let successor = if change_implementation { other } else { None };
         if successor.is_some() {
             self.wait_for_unfenced_brokers()?;
         }
