@@ -25,6 +25,8 @@ pub struct Plan {
     pub joins: Vec<bool>,
     /// The RPC versions of each node.
     pub generations: Vec<Generation>,
+    /// The nodes that stand for Kafka 4.4 or Quorate 0.1.5, whose empty voters vote at once.
+    pub unguarded: Vec<usize>,
     /// Whether each node detects a leader failure on the connection. Otherwise it waits for the
     /// fetch timeout, as Kafka does.
     pub hints: Vec<bool>,
@@ -372,8 +374,6 @@ pub(crate) struct StartScript {
     pub(crate) formats: bool,
     /// The percentage of the starts that follow a run of Kafka.
     pub(crate) after_kafka: u64,
-    /// It formats an empty volume as a full voter, and the node is started with a guard against that.
-    pub(crate) formats_empty_volumes: bool,
 }
 
 /// A client's call that [`Action`] has no variant for.
@@ -397,19 +397,13 @@ impl Action {
 
     /// Installs a start script on all nodes.
     pub(crate) fn start_script(script: StartScript) -> Action {
-        let pick = u64::from(script.formats_empty_volumes) << 8
-            | script.after_kafka << 1
-            | u64::from(script.formats);
+        let pick = script.after_kafka << 1 | u64::from(script.formats);
         Action::Propose { pick, records: 0, size: START_SCRIPT }
     }
 
     pub(crate) fn as_start_script(self) -> Option<StartScript> {
         let Action::Propose { pick, records: 0, size: START_SCRIPT } = self else { return None };
-        Some(StartScript {
-            formats: pick & 1 == 1,
-            after_kafka: (pick >> 1) & 127,
-            formats_empty_volumes: pick >> 8 == 1,
-        })
+        Some(StartScript { formats: pick & 1 == 1, after_kafka: pick >> 1 })
     }
 
     /// Has an operator carry out a procedure, from the start of the run.
@@ -567,6 +561,7 @@ impl Plan {
             changes_voters: false,
             joins: vec![false; nodes],
             generations: vec![Generation::Newest; nodes],
+            unguarded: Vec::new(),
             hints: vec![true; nodes],
             clock_rates: vec![1_000_000; nodes],
             timeouts: Timeouts::defaults(),
@@ -579,6 +574,19 @@ impl Plan {
             logs: Vec::new(),
             silent: Vec::new(),
         }
+    }
+
+    /// Whether a node waits for the other voters if it starts as an empty voter. Older generations
+    /// stand for Java, which does not. A voter without pre-votes cannot confirm that it is empty,
+    /// so Java has created a cluster that has one, and only the later disks are guarded.
+    pub(crate) fn is_guarded(&self, node: usize, is_first_disk: bool) -> bool {
+        let first_voters = &self.generations[..self.voters];
+        let is_created_by_java =
+            first_voters.iter().any(|generation| *generation < Generation::V40);
+        if is_created_by_java && is_first_disk && node < self.voters {
+            return false;
+        }
+        self.generations[node] == Generation::Newest && !self.unguarded.contains(&node)
     }
 
     /// The number of nodes.

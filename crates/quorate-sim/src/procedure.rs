@@ -19,8 +19,11 @@ pub(crate) enum Procedure {
     AddMinority,
     /// Goes from one voter to three in one edit, and starts the third voter late.
     AddMajority,
-    /// The same edit, but the new voters elect a leader alone. The operator then undoes it.
+    /// The same edit, but the new voters, which lack the guard of an empty voter, elect a leader
+    /// alone. The operator then undoes it.
     Fork,
+    /// The same with the guard, so that the new voters elect no leader.
+    PreventedFork,
     /// Recovers the quorum on the last nodes. The other voters return with their logs.
     Recover,
     /// Goes from three voters to five in one rolling edit. The added voters start first.
@@ -87,12 +90,13 @@ pub(crate) enum Step {
 }
 
 impl Procedure {
-    pub(crate) const ALL: [Procedure; 11] = [
+    pub(crate) const ALL: [Procedure; 12] = [
         Self::Add,
         Self::Remove,
         Self::AddMinority,
         Self::AddMajority,
         Self::Fork,
+        Self::PreventedFork,
         Self::Recover,
         Self::Grow,
         Self::GrowAfterAbsence,
@@ -120,6 +124,7 @@ impl Procedure {
                 script.steps.push(Step::FinishOrUndo);
             }
             Procedure::Fork => script.fork(plan),
+            Procedure::PreventedFork => script.prevented_fork(plan),
             Procedure::Recover => script.recover(plan),
             Procedure::Grow => {
                 script.start(3..5, |_| 0..5);
@@ -347,6 +352,16 @@ impl Script<'_> {
         self.sleep(plan.quiet_at / 3);
         self.steps.extend([Step::Start(0, 0..3), Step::AwaitRefusal(0)]);
         self.sleep(3 * SECOND);
+        self.steps.extend(undo(plan, self.random));
+    }
+
+    /// There is one history, so the checkers fail if the new voters elect a leader.
+    fn prevented_fork(&mut self, plan: &Plan) {
+        self.observe();
+        self.steps.extend([Step::Stop(1..2), Step::AwaitLag(1), Step::Stop(0..1), drain(plan)]);
+        self.start(1..3, |_| 0..3);
+        self.steps.extend([Step::Sleep(election_time(plan)), Step::Start(0, 0..3)]);
+        self.sleep(election_time(plan));
         self.steps.extend(undo(plan, self.random));
     }
 

@@ -108,6 +108,9 @@ fn describe(plan: &Plan) -> String {
         plan.clock_rates,
         plan.wake
     );
+    if !plan.unguarded.is_empty() {
+        let _ = writeln!(text, "# nodes without the guard, counted from 0: {:?}", plan.unguarded);
+    }
     if let Some(procedure) = plan.procedure() {
         let _ = writeln!(text, "# the operator's procedure: {procedure:?}");
     }

@@ -273,7 +273,7 @@ impl<'a, W: Workload> World<'a, W> {
             wishes: BTreeMap::new(),
             tools: 0,
             last_loss: 0,
-            start_script: None,
+            start_script: plan.schedule.iter().find_map(|(_, action)| action.as_start_script()),
             due_states: BTreeMap::new(),
             stepped: 0,
             quiet: None,
@@ -281,9 +281,6 @@ impl<'a, W: Workload> World<'a, W> {
         };
         if plan.clock_rates.iter().any(|rate| *rate != 1_000_000) {
             world.count(Count::Drift);
-        }
-        if let Some(script) = plan.schedule.iter().find_map(|(_, it)| it.as_start_script()) {
-            world.set_start_script(script);
         }
         for node in 0..world.machines.len() {
             let at = world.draw(Draw::Start, node, 0).below(50_000);

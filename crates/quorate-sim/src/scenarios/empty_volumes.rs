@@ -1,4 +1,4 @@
-//! A start script formats every empty volume as a full voter, as Kafka's formatter does. Nodes
+//! Every empty volume is formatted as a full voter, as by Kafka's formatter in a start script. Nodes
 //! restart while they create the cluster, and a static voter later loses its volume.
 
 use super::*;
@@ -17,7 +17,7 @@ fn plan(random: &mut Random) -> Plan {
     let mut plan = default::drawn(random, voters, 0, is_dynamic);
     // A voter without pre-votes cannot tell that it has no records.
     plan.generations.fill(Generation::Newest);
-    let script = StartScript { formats: false, after_kafka: 0, formats_empty_volumes: true };
+    let script = StartScript { formats: false, after_kafka: 0 };
     plan.at(0, Action::start_script(script));
     for _ in 0..random.within(0, 6) {
         let (who, power) = (Target::Node(random.index(voters)), random.percent(50));

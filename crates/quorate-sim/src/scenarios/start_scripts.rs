@@ -27,7 +27,7 @@ fn plan(random: &mut Random) -> Plan {
     // A new directory id makes a dynamic voter an observer, with Kafka too.
     let formats = !plan.is_dynamic && !plan.changes_voters && random.percent(40);
     let after_kafka = random.pick(&[0, 20, 50, 100]);
-    let script = StartScript { formats, after_kafka, formats_empty_volumes: false };
+    let script = StartScript { formats, after_kafka };
     plan.at(0, Action::start_script(script));
     let mut at = 2 * SECOND;
     while at + SECOND < plan.quiet_at {

@@ -2,8 +2,8 @@
 //! previous voters keep what they have committed, and the quorum works in the end.
 //!
 //! The edits change one voter at a time, go from three voters to five, or go from one to three,
-//! which includes a fork and the documented way back. The two larger edits stop all nodes first,
-//! and assume pre-votes and sound disks. Half of the rolling edits kill the leader at each step.
+//! which includes the documented way back, and a fork if the new voters are unguarded. The two larger
+//! edits stop all nodes first, and assume pre-votes and sound disks. Half of the rolling edits kill the leader at each step.
 //! If a voter under repair then blocks the election, the operator follows `election-blocked`.
 //!
 //! Neither this scenario nor the explorer's bounds include the two gaps that
@@ -30,7 +30,7 @@ fn plan(random: &mut Random) -> Plan {
         (Procedure::AddMinority, 3, 2),
         (Procedure::AddMajority, 1, 2),
         (Procedure::Fork, 1, 2),
-        (Procedure::Fork, 1, 2),
+        (Procedure::PreventedFork, 1, 2),
     ]);
     let mut plan = default::drawn(random, voters, added, false);
     if random.percent(40) {
@@ -43,6 +43,10 @@ fn plan(random: &mut Random) -> Plan {
     if !matches!((procedure, voters), (Procedure::Add, 3) | (Procedure::Remove, 5)) {
         // A repair needs an undamaged majority that overlaps every earlier one.
         plan.schedule.retain(|(_, action)| !matches!(action, Action::Rot { .. }));
+    }
+    // A guarded voter that has no log elects nobody, so only unguarded ones complete these edits.
+    if procedure == Procedure::Fork || procedure == Procedure::AddMajority && random.percent(70) {
+        plan.unguarded = vec![1, 2];
     }
     plan.at(0, Action::procedure(procedure));
     plan

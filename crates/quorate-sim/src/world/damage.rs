@@ -27,8 +27,7 @@ impl<W: Workload> World<'_, W> {
     pub(super) fn rot(&mut self, node: usize, live: bool, down: Micros) {
         let Some(process) = &self.machines[node].process else { return };
         // Voters that wait for a new cluster count as damaged, and can be the majority.
-        let has_majority =
-            !self.guards_empty_voters() || self.lost_voters() <= (self.plan.voters - 1) / 2;
+        let has_majority = self.lost_voters() <= (self.plan.voters - 1) / 2;
         let is_repeated = !live
             && has_majority
             && self.machines[node].is_rotten

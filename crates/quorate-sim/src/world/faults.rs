@@ -294,7 +294,7 @@ impl<W: Workload> World<'_, W> {
         if !machine::is_recorded(self.plan, node, directory) {
             // A static voter has no directory id to tell the disks apart.
             self.facts.nodes[node].promised.push(gone);
-            if !self.guards_empty_voters() {
+            if !self.is_guarded(node) {
                 let disk = &self.machines[node].disk.inner;
                 repair::begin(disk, &data_dir()).expect("the disk works");
             }

@@ -12,19 +12,6 @@ use crate::plan::StartScript;
 use crate::workload::Workload;
 
 impl<W: Workload> World<'_, W> {
-    /// Whether empty voters must wait for the others, as under the launcher.
-    pub(super) fn guards_empty_voters(&self) -> bool {
-        self.start_script.is_some_and(|script| script.formats_empty_volumes)
-    }
-
-    /// Takes effect before the first start. A voter that waits is no part of an undamaged majority.
-    pub(super) fn set_start_script(&mut self, script: StartScript) {
-        self.start_script = Some(script);
-        if script.formats_empty_volumes && self.plan.voters > 1 {
-            self.machines[..self.plan.voters].iter_mut().for_each(|it| it.is_rotten = true);
-        }
-    }
-
     /// Runs the start script, if there is one.
     pub(super) fn run_start_script(&mut self, node: usize) {
         let Some(StartScript { formats, after_kafka, .. }) = self.start_script else { return };

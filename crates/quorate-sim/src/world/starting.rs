@@ -42,10 +42,10 @@ pub(super) fn machines<M>(plan: &Plan, bootstrap: &[Bytes]) -> (Vec<Machine<M>>,
         let is_voter = index < plan.voters;
         let first = if is_voter { voters.clone() } else { VoterSet::default() };
         let disk = machine::formatted(plan, index, directory, &first, bootstrap);
-        let image = match plan.logs.get(index) {
-            Some(log) if !log.is_empty() => preload(plan, index, &disk, log),
-            _ => Image::default(),
-        };
+        let past = plan.logs.get(index).filter(|log| !log.is_empty());
+        let image = past.map(|log| preload(plan, index, &disk, log)).unwrap_or_default();
+        // A voter that waits for the others is no part of an undamaged majority.
+        let waits = is_voter && plan.voters > 1 && past.is_none() && plan.is_guarded(index, true);
         let machine = Machine {
             disk,
             clock: Clock::new(plan.clock_rates.get(index).copied().unwrap_or(1_000_000)),
@@ -58,7 +58,7 @@ pub(super) fn machines<M>(plan: &Plan, bootstrap: &[Bytes]) -> (Vec<Machine<M>>,
             stuck_until: 0,
             refuses_until: 0,
             doom: None,
-            is_rotten: false,
+            is_rotten: waits,
             damaged_files: BTreeSet::new(),
             has_lost_epoch: false,
             may_lose_votes: false,
@@ -146,6 +146,11 @@ fn preload(plan: &Plan, index: usize, disk: &SimFs, log: &[(i32, Option<usize>)]
 }
 
 impl<W: Workload> World<'_, W> {
+    /// Whether the node waits for the other voters, if it starts as an empty voter on this disk.
+    pub(super) fn is_guarded(&self, node: usize) -> bool {
+        self.plan.is_guarded(node, self.machines[node].past_disks == 0)
+    }
+
     /// Starts a process on what its disk has.
     pub(super) fn start(&mut self, node: usize) {
         let machine = &mut self.machines[node];
@@ -163,7 +168,7 @@ impl<W: Workload> World<'_, W> {
         let boot = machine.boot;
         let opened = Directory::open(machine.disk.clone(), machine::options(self.plan, node));
         let opened = opened.and_then(|mut directory| {
-            if self.guards_empty_voters() {
+            if self.is_guarded(node) {
                 let config = machine::config(self.plan, node, directory.id(), voters.clone(), 0);
                 directory.guard_empty_voter(&config.static_voters)?;
             }
@@ -231,9 +236,12 @@ impl<W: Workload> World<'_, W> {
         }
         let before = &self.facts.nodes[node];
         let survived = found.log.len() > before.durable.log.len() && !before.pending.is_empty();
+        let is_new_voter = loss == Some(Loss::Unknown) && before.durable.election.is_none();
         let machine = &mut self.machines[node];
         let is_log_intact = loss == Some(Loss::Votes);
-        if loss.is_some() && !machine.is_rotten && !(is_log_intact && machine.may_lose_votes) {
+        let is_explained =
+            machine.is_rotten || is_new_voter || (is_log_intact && machine.may_lose_votes);
+        if loss.is_some() && !is_explained {
             return self.fail("recovery", format!("n{} repairs a sound disk", node + 1));
         }
         machine.is_rotten = loss.is_some() && !is_log_intact;
