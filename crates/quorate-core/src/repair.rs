@@ -14,7 +14,7 @@
 mod empty;
 
 use alloc::collections::BTreeSet;
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -74,8 +74,14 @@ pub struct RepairStatus {
     pub majority: usize,
     /// Whether the log is empty and no leader is known, so that the cluster may be new.
     pub is_empty: bool,
-    /// Those of the `needed_voters` that have records, or are under repair, while `is_empty` holds.
+    /// The voters that have records, or are under repair, while `is_empty` holds.
     pub used_voters: Vec<NodeId>,
+    /// Those of the `needed_voters` that know no pre-vote, while `is_empty` holds. They cannot
+    /// confirm that they have no records.
+    pub outdated_voters: Vec<NodeId>,
+    /// Whether `is_empty` holds, nothing shows an earlier election, and the voters that have
+    /// confirmed an empty log are a majority with this one.
+    pub has_new_majority: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -87,6 +93,8 @@ pub(crate) struct Repair {
     confirmed: BTreeSet<NodeId>,
     /// The voters that rejected an empty voter's pre-vote, and so may have records (`empty.rs`).
     refused: BTreeSet<NodeId>,
+    /// The voters that cannot respond to an empty voter's pre-vote.
+    outdated: BTreeSet<NodeId>,
     /// A candidate has requested this replica's vote since it last had a leader.
     is_vote_needed: bool,
     /// The epoch is above any in which this replica can have voted.
@@ -100,6 +108,7 @@ impl Repair {
             target: None,
             confirmed: BTreeSet::new(),
             refused: BTreeSet::new(),
+            outdated: BTreeSet::new(),
             is_vote_needed: false,
             has_skipped_epochs: false,
         }
@@ -117,6 +126,9 @@ impl Replica {
         let repair = self.repair.as_ref()?;
         let (is_log_intact, is_empty) = (repair.loss == Loss::Votes, self.is_empty_voter());
         let leader = self.responding_leader();
+        let while_empty = |voters: &BTreeSet<NodeId>| {
+            if is_empty { voters.iter().copied().collect() } else { Vec::new() }
+        };
         Some(RepairStatus {
             is_election_state_lost: self.is_election_state_lost(),
             is_log_intact,
@@ -129,7 +141,9 @@ impl Replica {
             },
             majority: self.voters().majority(),
             is_empty,
-            used_voters: repair.refused.iter().copied().filter(|_| is_empty).collect(),
+            used_voters: while_empty(&repair.refused),
+            outdated_voters: while_empty(&repair.outdated),
+            has_new_majority: self.has_new_majority(),
         })
     }
 
@@ -340,28 +354,22 @@ impl Replica {
     }
 }
 
+fn list(ids: &[NodeId]) -> String {
+    ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
+fn recovery_step() -> &'static str {
+    term("see `quorate log repair --help`", "recover from the lost majority")
+}
+
 impl fmt::Display for RepairStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let RepairStatus { durable_end, needed_voters, majority, .. } = self;
-        let list =
-            |ids: &[NodeId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        let voters = list(needed_voters);
-        let recover = term("see `quorate log repair --help`", "recover from the lost majority");
-        if self.is_empty && self.used_voters.is_empty() {
-            return write!(
-                f,
-                "empty and not voting: it helps to create a cluster only once every other voter \
-                 has responded that it has no records; waiting for the voters {voters}"
-            );
-        } else if self.is_empty {
-            return write!(
-                f,
-                "empty and not voting: the cluster exists (the voters {} have records or are under \
-                 repair), and needs {majority} voters with undamaged data to elect a leader. Start \
-                 them; if too few are left, {recover}",
-                list(&self.used_voters)
-            );
+        if self.is_empty {
+            return self.describe_empty_voter(f);
         }
+        let voters = list(needed_voters);
+        let recover = recovery_step();
         f.write_str("under repair and not voting: ")?;
         match (self.leader, self.target) {
             _ if self.is_log_intact && !needed_voters.is_empty() => write!(

@@ -212,13 +212,14 @@ impl<F: FileSystem> Directory<F> {
     }
 
     /// Keeps an empty voter from voting until every other voter has responded that it has no
-    /// records, or a leader has restored its log. Use it where a script formats every empty disk as
-    /// a voter. It has no effect on a used directory, an observer or a sole voter.
+    /// records, or a leader has restored its log. Every start needs this, because a disk that
+    /// replaces a lost one can be formatted exactly like a new one. It has no effect on a used
+    /// directory, an observer or a sole voter.
     ///
     /// # Errors
     /// An I/O error.
     #[doc(hidden)]
-    pub fn guard_empty_voter(&mut self, static_voters: &VoterSet) -> Result<(), OpenError> {
+    pub fn guard_empty_voter(&mut self, static_voters: &VoterSet) -> Result<(), StorageError> {
         let voters = self.voters().unwrap_or(static_voters);
         if voters.len() > 1 && voters.contains(&ReplicaKey::new(self.node, Some(self.id))) {
             self.is_empty_voter = self.store.await_other_voters()?;

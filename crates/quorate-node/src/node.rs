@@ -313,11 +313,12 @@ impl<F: FileSystem> NodeBuilder<F> {
 }
 
 fn start_driver<F: FileSystem>(
-    directory: Directory<F>,
+    mut directory: Directory<F>,
     config: &NodeConfig,
     limits: Limits,
     voter_policy: Option<VoterPolicy>,
 ) -> Result<(Driver<Channels>, ApplyQueue, Store<F>), StartError> {
+    directory.guard_empty_voter(&config.core.static_voters).map_err(StartError::Storage)?;
     let mut driver_config = DriverConfig::new(config.core.clone());
     (driver_config.limits, driver_config.loss) = (limits, directory.loss());
     driver_config.limits.tail_bytes = config.tail_bytes;

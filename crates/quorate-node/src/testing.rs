@@ -135,7 +135,19 @@ impl<A: App> Cluster<A> {
             cluster.restart(id).await?;
         }
         cluster.leader().await?;
+        let voting = timeout(LEADER_TIMEOUT, cluster.all_can_vote()).await;
+        voting.map_err(|_| "a first voter has not copied the leader's log")?;
         Ok(cluster)
+    }
+
+    /// Waits for a voter that was slower than the first election, and so repairs its log before it
+    /// votes. Until then, the cluster would not survive the loss of its leader.
+    async fn all_can_vote(&self) {
+        for node in self.nodes.iter().flatten() {
+            while node.metrics().await.storage.repair.is_some() {
+                sleep(Duration::from_millis(5)).await;
+            }
+        }
     }
 
     /// The ids of all nodes, running or not.

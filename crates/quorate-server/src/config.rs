@@ -64,8 +64,6 @@ pub struct Config {
     pub(crate) auto_join: bool,
     /// `quorate.voters.*`.
     pub(crate) voter_policy: Option<quorate_node::VoterPolicy>,
-    /// See [`Config::guard_empty_voter`].
-    pub(crate) guards_empty_voter: bool,
     /// See [`Config::sample_mbeans`].
     pub(crate) samples_mbeans: bool,
     /// `controller.quorum.*`.
@@ -189,7 +187,6 @@ impl Config {
             campaigns: campaigns(properties)?,
             auto_join: auto_join(properties, controller)?,
             voter_policy: None,
-            guards_empty_voter: false,
             samples_mbeans: false,
             quorum,
             storage: storage_settings(properties)?,
@@ -205,13 +202,6 @@ impl Config {
     /// SASL settings are checked by [`Config::check`] and at startup.
     pub fn check_can_run(&self) -> Result<(), Error> {
         self.problems().into_iter().next().map_or(Ok(()), Err)
-    }
-
-    /// Keeps a voter with an empty directory from voting until every other voter has responded that
-    /// it has no records, or a leader has restored its log. Use it if a start script formats every
-    /// empty disk as a voter.
-    pub fn guard_empty_voter(&mut self) {
-        self.guards_empty_voter = true;
     }
 
     /// Makes the server sample Kafka's metrics, even if no listener serves them.

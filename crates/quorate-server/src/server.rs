@@ -190,13 +190,8 @@ impl<F: FileSystem> Prepared<F> {
         // Probes get a response during the recovery of the directory, which can take a while.
         let http = start_http(config)?;
         repair_moved_log(config, &disk).map_err(|error| Error::new(ErrorKind::Directory, error))?;
-        let mut directory = Directory::open(disk, config.storage_options())
+        let directory = Directory::open(disk, config.storage_options())
             .map_err(|error| open_error(config, error))?;
-        if config.guards_empty_voter {
-            directory
-                .guard_empty_voter(&config.voter_set())
-                .map_err(|it| open_error(config, it))?;
-        }
         for note in directory.notes() {
             warn!("{note}");
         }

@@ -38,6 +38,8 @@ pub struct ProcessCluster {
     /// The directory ids of the initial voters.
     initial_voters: BTreeMap<i32, String>,
     nodes: Vec<Node>,
+    /// Whether a wait for a leader has ended.
+    has_had_leader: bool,
     connector: Connector,
 }
 
@@ -193,10 +195,20 @@ impl ProcessCluster {
     }
 
     /// Waits for a leader that has committed in an epoch after `above_epoch`.
+    ///
+    /// A new voter that is slower than the first election repairs its log before it votes. So the
+    /// first call also waits until each running voter has fetched under its own id.
     pub fn wait_for_leader(&mut self, above_epoch: i32) -> Result<Description> {
-        wait_for(&format!("a leader after epoch {above_epoch}"), TIMEOUT, || {
-            Ok(self.describe()?.filter(|now| now.epoch > above_epoch))
-        })
+        let awaited = if self.has_had_leader { Vec::new() } else { self.running() };
+        let is_complete = |quorum: &Description| {
+            let mut voters = quorum.voters.iter().zip(&quorum.log_ends);
+            voters.all(|(id, log_end)| *log_end >= 0 || !awaited.contains(id))
+        };
+        let quorum = wait_for(&format!("a leader after epoch {above_epoch}"), TIMEOUT, || {
+            Ok(self.describe()?.filter(|now| now.epoch > above_epoch && is_complete(now)))
+        })?;
+        self.has_had_leader = true;
+        Ok(quorum)
     }
 
     /// Waits until all voters have caught up and all nodes respond to the admin client.

@@ -11,6 +11,7 @@
 #[doc(hidden)]
 pub mod client;
 mod cluster;
+mod empty_wait;
 mod fake_broker;
 mod files;
 pub mod frames;
@@ -36,6 +37,7 @@ mod wait;
 use std::path::Path;
 
 pub use cluster::{ClusterBuilder, ProcessCluster};
+pub use empty_wait::end_empty_wait;
 pub use fake_broker::FakeBroker;
 pub use files::{contents, copy_dir, testdata};
 #[doc(hidden)]

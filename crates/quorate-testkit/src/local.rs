@@ -21,7 +21,7 @@ use quorate_storage::{FileSystem, Options, RealFs, RollLimits};
 use tempfile::TempDir;
 
 pub use self::recorder::{Behavior, Event, Recorder, Snapshots, Step};
-use crate::{TIMEOUT, free_port};
+use crate::{TIMEOUT, end_empty_wait, free_port};
 
 /// The id of every local cluster.
 pub const CLUSTER_ID: &str = "QuorateLocalCluster00A";
@@ -46,13 +46,17 @@ pub async fn until(mut holds: impl FnMut() -> bool) {
 }
 
 /// Waits until one of these nodes may append and the running voters among them follow it. Until
-/// then, a slow candidate can still depose it. Returns its id and token.
+/// then, a slow candidate can still depose it. No node may be under repair, as a new voter is that
+/// was slower than the first election. Returns the leader's id and token.
 pub async fn settled_leader(nodes: &[&Node]) -> (i32, LeaderToken) {
     loop {
         let mut views = Vec::new();
+        let mut has_repair = false;
         for node in nodes {
             let token = node.handle().leadership().borrow().token.clone();
             views.extend(node.handle().describe().await.map(|view| (view, token)));
+            let health = node.handle().storage_health().await;
+            has_repair |= health.is_some_and(|health| health.repair.is_some());
         }
         for (leader, token) in &views {
             let follows = |view: &ReplicaDescription| {
@@ -62,6 +66,7 @@ pub async fn settled_leader(nodes: &[&Node]) -> (i32, LeaderToken) {
             };
             if let Some(token) = token.as_ref().filter(|token| token.epoch() == leader.epoch)
                 && views.iter().all(|(view, _)| follows(view))
+                && !has_repair
             {
                 return (leader.key.id.0, token.clone());
             }
@@ -162,6 +167,13 @@ impl<M, F: FileSystem> LocalCluster<M, F> {
             change(config);
         });
         LocalCluster { configure, ..self }
+    }
+
+    /// Lets these formatted voters vote without the others; see [`end_empty_wait`].
+    pub fn end_empty_wait(&self, ids: &[i32]) {
+        for id in ids {
+            end_empty_wait(self.fs(*id), self.path(*id), *id).expect("an unused directory");
+        }
     }
 
     /// Starts a node by passing its opened directory and its configuration to `launch`.

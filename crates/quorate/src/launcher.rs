@@ -97,7 +97,6 @@ fn run_controller(
         config.sample_mbeans();
         bridge.start(context.started.clone());
     }
-    config.guard_empty_voter();
     run::empty_voter::join_existing_cluster(&mut config)?;
     run::run_node(args, &config, context, || announce_start(&config))
 }

@@ -306,6 +306,8 @@ fn a_voter_under_repair_is_not_ready_until_it_has_the_log_again() {
     let mut format = std::process::Command::new(BINARY);
     format.args(["format", "--repair", "-t", cluster.cluster_id(), "-c"]).arg(node.config());
     quorate_testkit::stdout_of(&mut format).unwrap();
+    // Empty voters would take a voter under repair for a sign that the cluster exists.
+    cluster.end_empty_wait(&[1, 2]).unwrap();
     cluster.start(3).unwrap();
     client.wait_for("/ready", "not ready: under-repair: ");
     let metrics = client.wait_for("/metrics", "\nquorate_storage_under_repair 1");

@@ -5,6 +5,7 @@
 mod admin;
 pub mod audit;
 mod brokers;
+mod creation;
 mod dump_log;
 mod eligibility;
 mod founder;
@@ -82,6 +83,8 @@ pub(crate) enum Options {
     Target(target::Options),
     /// Voter changes of each implementation under a leader of the other.
     Voters(voters::Options),
+    /// Empty Quorate voters create a cluster with empty Java voters, or say why they cannot.
+    Creation,
     /// A static quorum with a Java voter grows and shrinks.
     Resize,
     /// A wiped voter that is formatted as a new cluster stops neither the quorum nor a broker.
@@ -108,6 +111,7 @@ pub(crate) fn cases(options: Options) -> Vec<Case> {
         Options::Lead(options) => mixed::lead_cases(&options),
         Options::Security(options) => security::cases(&options),
         Options::Snapshots(options) => snapshots::cases(&options),
+        Options::Creation => creation::cases(),
         Options::Resize => resize::cases(),
         Options::Founder => founder::cases(),
         Options::Spares => spares::cases(),

@@ -106,6 +106,14 @@ fn no_leader(links: &Links<'_>, has_repair: bool) -> Finding {
             ),
             "Start the voters that are stopped, and read the logs of the others",
         )
+    } else if has_repair && survey.views().all(|(_, view)| view.log_end_offset == 0) {
+        (
+            "there is no leader, and an empty voter does not vote before it knows that the cluster \
+             is new"
+                .to_owned(),
+            "Start every voter: a new cluster needs each one once. The finding under-repair names \
+             the missing ones. See docs/operating/empty-volumes.md, also if this cluster has run before",
+        )
     } else if has_repair {
         (
             "there is no leader, and a voter under repair cannot vote".to_owned(),

@@ -6,7 +6,9 @@
 //!
 //! Differs from Kafka, where an empty voter votes at once.
 
-use super::Loss;
+use core::fmt;
+
+use super::{Loss, RepairStatus, list, recovery_step};
 use crate::guard::Permission;
 use crate::ids::{Epoch, NodeId, Offset};
 use crate::message::{ErrorCode, Request, VoteRequest, VoteResponse};
@@ -14,6 +16,7 @@ use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::Role;
 use crate::rpc::Handled;
+use crate::wording::term;
 
 impl Replica {
     /// Whether this replica started empty, and does not know yet if the cluster already exists.
@@ -24,6 +27,39 @@ impl Replica {
     /// Whether to grant this pre-vote, to tell another empty voter that this log is empty too.
     pub(crate) fn confirms_empty_log(&self, request: &VoteRequest) -> bool {
         self.is_empty_voter() && request.pre_vote && request.log_end.offset == Offset::ZERO
+    }
+
+    /// Notes a voter that campaigns with records. One that knows no pre-vote shows them only so.
+    pub(crate) fn note_candidate_with_records(&mut self, request: &VoteRequest) {
+        let candidate = request.replica.id;
+        let has_records = request.log_end.offset > Offset::ZERO;
+        if self.is_empty_voter()
+            && has_records
+            && self.voters().find(candidate).is_some()
+            && let Some(repair) = &mut self.repair
+        {
+            repair.refused.insert(candidate);
+        }
+    }
+
+    /// Notes a voter that cannot confirm an empty log, so that the status can name the cause.
+    pub(crate) fn note_voter_without_pre_vote(&mut self, voter: NodeId) {
+        if self.is_empty_voter()
+            && let Some(repair) = &mut self.repair
+        {
+            repair.outdated.insert(voter);
+        }
+    }
+
+    /// Whether an operator could create the cluster without the silent voters. A peer with records
+    /// has raised the stored epoch, so this stays false after its silence and after a restart.
+    pub(super) fn has_new_majority(&self) -> bool {
+        let Some(repair) = &self.repair else { return false };
+        let empty_voters = self.voters().len() - self.unconfirmed_voters().count();
+        self.is_empty_voter()
+            && self.epoch == Epoch(0)
+            && repair.refused.is_empty()
+            && empty_voters >= self.voters().majority()
     }
 
     pub(super) fn check_empty_voter(&mut self, cx: &mut Context<'_>) {
@@ -74,6 +110,7 @@ impl Replica {
         let (Handled::Continue, Some(repair)) = (&handled, &mut self.repair) else {
             return handled;
         };
+        repair.outdated.remove(&from);
         if response.error != ErrorCode::NONE {
             return Handled::BackOff;
         }
@@ -85,5 +122,54 @@ impl Replica {
             self.outbox.back_off(from, cx.now + self.config.election_timeout / 10);
         }
         Handled::Done
+    }
+}
+
+impl RepairStatus {
+    /// Names the voters that an empty voter waits for, and the next step.
+    pub(super) fn describe_empty_voter(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("empty and not voting: ")?;
+        let needed = list(&self.needed_voters);
+        if !self.used_voters.is_empty() {
+            write!(
+                f,
+                "the cluster exists (the voters {} have records or are under repair), and needs {} \
+                 voters with undamaged data to elect a leader. ",
+                list(&self.used_voters),
+                self.majority
+            )?;
+            let mut missing = self.needed_voters.clone();
+            missing.retain(|voter| !self.used_voters.contains(voter));
+            f.write_str("Keep them running")?;
+            if !missing.is_empty() {
+                write!(f, ", and start the voters {}", list(&missing))?;
+            }
+            return write!(f, "; if too few are left, {}", recovery_step());
+        }
+        write!(
+            f,
+            "it helps to create a cluster only once every other voter has responded that it has no \
+             records; waiting for the voters {needed}. Start them, or restore the connection to them"
+        )?;
+        if !self.outdated_voters.is_empty() {
+            return write!(
+                f,
+                ". The voters {} run Kafka 3.9 or older, which cannot give that response: for a new \
+                 cluster, run Kafka 4.0 or newer on them, or Java on a majority of the voters",
+                list(&self.outdated_voters)
+            );
+        }
+        if !self.has_new_majority {
+            return Ok(());
+        }
+        let flag_value = needed.replace(' ', "");
+        let step = term(
+            alloc::format!(
+                "stop each running voter in turn, run `quorate log repair FILE --accept-loss \
+                 --lost-voter {flag_value}`, and start it again"
+            ),
+            "format the other nodes again, without those voters".into(),
+        );
+        write!(f, ". Only if this cluster has never run, you can do without them: {step}")
     }
 }

@@ -101,6 +101,7 @@ impl Replica {
             self.become_unattached(cx, request.epoch, None, "a Vote request has a higher epoch");
         }
         self.on_vote_needed();
+        self.note_candidate_with_records(&request);
         let granted = self.may_vote_for(&request) && self.can_grant(&request);
         self.audit_vote(cx.now, &request, granted);
         if request.pre_vote {
@@ -247,6 +248,9 @@ impl Replica {
             why,
             Unreachable::UnsupportedVersion | Unreachable::TopLevel(ErrorCode::UNSUPPORTED_VERSION)
         );
+        if has_no_pre_vote {
+            self.note_voter_without_pre_vote(from);
+        }
         if has_no_pre_vote
             && matches!(&self.role, Role::Prospective(role) if !role.is_hinted())
             && self.can_campaign(cx.now)

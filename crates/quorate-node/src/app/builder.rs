@@ -276,12 +276,9 @@ impl<A: App> Builder<A> {
             membership.prepare(&self.dir, &self.peers, &self.connector, self.timeout)?;
             self.peers.extend(membership.voters.iter().map(|(_, address)| address.clone()));
         }
-        let mut directory = self.open()?;
+        let directory = self.open()?;
         if self.pool.is_some() {
             super::join::leave_to_pool(&self.dir)?;
-        }
-        if self.membership.is_some() {
-            directory.guard_empty_voter(&Default::default())?;
         }
         let config = self.config(&directory)?;
         let random = random_directory_id().map_err(crate::StartError::Thread)?;

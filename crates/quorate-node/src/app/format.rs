@@ -21,8 +21,8 @@ use crate::clock::wall_ms;
 /// Prepares the directory of node `node` in the cluster named `cluster`. Call it once, when the
 /// node is created, and finish with a method of [`Format`].
 ///
-/// Never format a directory just because it is empty. After the loss of a disk, that would create a
-/// second cluster, or a voter that has forgotten its records. Use [`Format::joining`] then,
+/// Never format a directory just because it is empty. After the loss of a disk, that could create a
+/// second cluster. Use [`Format::joining`] then,
 /// or let [`Builder::create_or_join`](super::Builder::create_or_join) decide.
 pub fn format(dir: impl Into<PathBuf>, cluster: &str, node: i32) -> Format {
     Format {
@@ -57,8 +57,9 @@ impl Format {
     /// Creates a cluster with these voters, each an id and a `host:port`. Pass the same list on
     /// each of them. A list of one has the effect of [`standalone`](Format::standalone).
     ///
-    /// **Never repeat this on a wiped or replaced disk.** The node would vote without the records
-    /// that it has acknowledged, which can lose them. Use [`joining`](Format::joining).
+    /// The cluster elects its first leader once all these voters have started. A wiped or replaced
+    /// disk needs [`joining`](Format::joining) instead, which gives it an identity of its own. If
+    /// you repeat this call there, the node does not vote until a leader has restored its log.
     ///
     /// # Errors
     /// See [`FormatError`].

@@ -6,6 +6,7 @@ mod disk;
 mod download;
 mod fairness;
 mod fleet;
+mod formatting;
 mod initial_state;
 mod joining;
 mod lifecycle;

@@ -23,6 +23,10 @@ impl Quorum {
             config.tail_bytes = 0;
             config.core.shutdown_timeout = Duration::from_millis(100);
         });
+        if voters == 3 {
+            // Node 3 begins stopped and without records, as a voter that lags.
+            cluster.end_empty_wait(&[1, 2, 3]);
+        }
         let (machines, committed) = Default::default();
         Quorum { cluster, machines, has_snapshots, scrub_rate, committed }
     }

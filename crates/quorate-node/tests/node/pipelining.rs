@@ -29,6 +29,7 @@ fn start(cluster: &mut LocalCluster<Recorder>, id: i32, pipelining: bool) -> Str
 
 async fn fetch_from_a_leader(pipelining: bool) {
     let mut cluster = LocalCluster::<Recorder>::new(3);
+    cluster.end_empty_wait(&[1, 2]);
     start(&mut cluster, 2, true);
     let config = PeersConfig::new("voter-3", &start(&mut cluster, 1, pipelining));
     let (mut peers, mut events) =
@@ -87,6 +88,7 @@ fn a_leader_pushes_ahead_of_acknowledgements_unless_that_is_turned_off() {
 
 async fn lead_a_follower(pipelining: bool) {
     let mut cluster = LocalCluster::<Recorder>::new(2);
+    cluster.end_empty_wait(&[2]);
     let cluster_id = start(&mut cluster, 2, pipelining);
     let context =
         ServerContext { cluster_id, kraft_version: KRaftVersion(0), listeners: Endpoints::new() };

@@ -34,6 +34,7 @@ fn configure(config: &mut NodeConfig, ports: [u16; 3], slow_port: u16) {
 fn a_slice_that_takes_longer_than_the_timeouts_is_asked_for_in_parts() {
     run(async {
         let cluster = LocalCluster::<Recorder>::new(3);
+        cluster.end_empty_wait(&[1, 3]);
         let ports = [1, 2, 3].map(|id| cluster.port(id));
         let link = SlowLink::start(ports[0], 200_000).unwrap();
         let slow_port = link.port();
@@ -64,6 +65,7 @@ fn a_slice_that_takes_longer_than_the_timeouts_is_asked_for_in_parts() {
 /// default timeouts. Returns the number of bytes that the link carried.
 async fn catch_up(batches: usize, size: usize, is_needed_for_majority: bool) -> usize {
     let cluster = LocalCluster::<Recorder>::new(3);
+    cluster.end_empty_wait(&[1, 2, 3]);
     let link = SlowLink::start(cluster.port(1), 250_000).unwrap();
     let ports = [link.port(), cluster.port(2), cluster.port(3)];
     let mut cluster = cluster.configure(|config| {

@@ -37,6 +37,10 @@ fn plan(random: &mut Random) -> Plan {
     // The rules for such an edit need pre-votes, and a repair needs overlapping majorities.
     plan.generations.fill(Generation::Newest);
     plan.schedule.retain(|(_, action)| !matches!(action, Action::Rot { .. }));
+    if procedure == Procedure::GrowAfterAbsence {
+        // A guarded voter would not vote before the absent one has responded.
+        plan.unguarded = vec![3, 4];
+    }
     plan.at(0, Action::procedure(procedure));
     plan
 }

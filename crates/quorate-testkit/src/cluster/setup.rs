@@ -11,6 +11,7 @@ use quorate_storage::{RealFs, meta_properties};
 use quorate_wire::Uuid;
 
 use super::ProcessCluster;
+use crate::empty_wait::end_empty_wait;
 use crate::kafka::{Release, STORAGE};
 use crate::node::{Implementation, Node, NodeSpec};
 use crate::process::stdout_of;
@@ -125,6 +126,7 @@ impl ProcessCluster {
             properties: String::new(),
             initial_voters: BTreeMap::new(),
             nodes: Vec::new(),
+            has_had_leader: false,
             connector: Connector::plaintext(),
         };
         ClusterBuilder { cluster, controllers: Vec::new(), voters: usize::MAX }
@@ -155,6 +157,11 @@ impl ProcessCluster {
         node.check_stopped()?;
         fs::remove_dir_all(node.data()).with_context(|| node.data().display().to_string())?;
         self.format_node(node)
+    }
+
+    /// Lets these formatted Quorate voters vote without the others; see [`end_empty_wait`].
+    pub fn end_empty_wait(&self, ids: &[i32]) -> Result<()> {
+        ids.iter().try_for_each(|id| end_empty_wait(&RealFs, &self.node(*id)?.data(), *id))
     }
 
     /// Replaces a stopped node's disk with one that has a new directory id and lists no voters.

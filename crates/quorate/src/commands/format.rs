@@ -16,6 +16,7 @@ Create a cluster with three controllers. Generate a cluster id and three directo
 ids with `quorate random-uuid`, then run the same command on each node:
   quorate format -t CLUSTER-ID -c controller.properties \\
     -I 1@c1:9093:DIR-ID-1,2@c2:9093:DIR-ID-2,3@c3:9093:DIR-ID-3
+The cluster elects its first leader once all three have started.
 
 Create a cluster with one controller, to which you can add others:
   quorate format -t $(quorate random-uuid) -c controller.properties --standalone
@@ -23,8 +24,7 @@ Create a cluster with one controller, to which you can add others:
 A replacement disk, or a new node of an existing cluster, needs --no-initial-controllers:
   quorate format -t CLUSTER-ID -c controller.properties --no-initial-controllers
 In a static quorum (controller.quorum.voters), a replacement disk needs --repair instead.
-Never repeat --standalone or --initial-controllers on a replacement disk: the node
-would vote with an empty log, which can lose metadata or create a second cluster.
+Never repeat --standalone on a replacement disk: the node would create a second cluster.
 
 If the quorum includes Kafka 3.9 to 4.3, use --layout 4.0 on every node. Those releases
 lose the initial features and users of layout 4.4. Kafka 4.4 reads both layouts.

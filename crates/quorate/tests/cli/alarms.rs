@@ -205,12 +205,13 @@ fn a_voter_that_never_campaigns_is_named_when_it_blocks_the_election() {
 }
 
 #[test]
-fn a_reformatted_voter_warns_when_it_votes() {
+fn a_voter_without_records_warns_when_it_votes() {
     let mut quorum = Quorum::start();
     let id = quorum.followers[0];
     quorum.kill(id);
     quorum.kill(quorum.leader);
     quorum.cluster.wipe(id).unwrap();
+    quorum.cluster.end_empty_wait(&[id]).unwrap();
     quorum.restart(id, "");
     quorum.wait_for_log(id, "voted with an empty log");
     shows(&quorum.address(id), &["voted with an empty log", "--no-initial-controllers"]);
@@ -298,12 +299,13 @@ fn a_second_quorum_is_reported_and_its_nodes_do_not_join_the_first() {
     first.wait_for(LEADER);
     first.stop();
 
-    // Nodes 2 and 3 name node 1 as a voter, and elect a leader while it is down.
+    // Nodes 2 and 3 name node 1 as a voter, and elect a leader while it is down, as Java does.
     let [mut two, mut three] = ["node.id=2", "node.id=3\nquorate.campaign=never"].map(Home::new);
     let voters = [(1, &first), (2, &two), (3, &three)]
         .map(|(id, home)| format!("{id}@{}:{}", home.endpoint(), Uuid([id; 16])));
-    for home in [&mut two, &mut three] {
+    for (id, home) in [(2, &mut two), (3, &mut three)] {
         home.format(&["--initial-controllers", &voters.join(",")]);
+        quorate_testkit::end_empty_wait(&quorate_storage::RealFs, &home.data(), id).unwrap();
         home.start(&[]);
     }
     two.wait_for(LEADER);

@@ -23,7 +23,7 @@ pub(crate) fn entry_point(cluster: &ProcessCluster, id: i32, new_cluster: &str) 
     command
 }
 
-fn start(cluster: &mut ProcessCluster, id: i32, new_cluster: &str) {
+pub(crate) fn start(cluster: &mut ProcessCluster, id: i32, new_cluster: &str) {
     let mut command = entry_point(cluster, id, new_cluster);
     let node = cluster.node_mut(id).unwrap();
     fs::write(node.log(), "").unwrap();
@@ -71,9 +71,9 @@ fn a_replaced_volume_joins_a_dynamic_quorum_as_an_observer() {
         format!("{}@{}:{}", node.id, node.endpoint(), text(&quorate(["random-uuid"]).stdout).trim())
     });
     let voters = voters.collect::<Vec<_>>().join(",");
-    (1..=2).for_each(|id| start(&mut cluster, id, &voters));
-    cluster.wait_for_leader(0).unwrap();
-    start(&mut cluster, 3, &voters);
+    (1..=3).for_each(|id| start(&mut cluster, id, &voters));
+    cluster.wait_for_voters().unwrap();
+    replace_volume(&mut cluster, 3, &voters);
     assert_repaired(&mut cluster);
 
     // Only the voter list leads this node to the others.

@@ -12,6 +12,7 @@ mod connection_limits;
 mod container;
 mod disk_failure;
 mod embedded;
+mod empty_voters;
 mod environment;
 mod exporters;
 mod file_modes;

@@ -142,6 +142,8 @@ fn an_address_that_never_responds_does_not_end_the_search() {
 #[test]
 fn voters_that_have_moved_find_each_other_behind_one_name() {
     let pods = Pods::new(3, &[1, 2, 3]);
+    // The voters have heard from each other before they moved.
+    pods.directories.end_empty_wait(&[1, 2, 3]).unwrap();
     // Node 1 comes first for everyone, but knows no more than the others.
     let _nodes = [1, 2, 3].map(|id| pods.start(id, false));
     pods.wait_for_voters(3);

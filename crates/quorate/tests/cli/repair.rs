@@ -208,6 +208,7 @@ fn a_vote_with_an_empty_log_is_reported_after_a_lost_log_but_not_in_a_new_quorum
     let dir = tempfile::tempdir().unwrap();
     let mut cluster =
         three_controllers(&dir).static_voters(true).properties(BUSY).format().unwrap();
+    cluster.end_empty_wait(&[1, 2, 3]).unwrap();
     cluster.start(3).unwrap();
     wait_until("node 3 responds", || cluster.probe(3).unwrap().describe().is_ok());
     cluster.process(3).unwrap().signal(Signal::STOP).unwrap();
@@ -224,6 +225,7 @@ fn a_vote_with_an_empty_log_is_reported_after_a_lost_log_but_not_in_a_new_quorum
             for path in entries.filter(|path| !path.ends_with("meta.properties")) {
                 fs::remove_dir_all(&path).or_else(|_| fs::remove_file(&path)).unwrap();
             }
+            cluster.end_empty_wait(&[3]).unwrap();
             cluster.start(3).unwrap();
         } else {
             [1, 2].into_iter().for_each(|id| cluster.end(id, End::Kill).unwrap());

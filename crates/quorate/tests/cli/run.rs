@@ -156,6 +156,7 @@ fn without_a_leader_the_nodes_say_why() {
         home.node.port()
     );
     home.format(&["-I", &voters]);
+    quorate_testkit::end_empty_wait(&quorate_storage::RealFs, &home.data(), 1).unwrap();
     home.start(&[]);
     home.wait_for("election round");
     let describe = ["quorum", "describe", "--timeout", "0", "--bootstrap-controller"];

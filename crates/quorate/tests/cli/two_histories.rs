@@ -262,6 +262,8 @@ fn two_wiped_voters_with_their_old_directory_ids_halt() {
     let committed = batches_below(cluster.node(3).unwrap(), end);
     for id in 1..=2 {
         cluster.wipe(id).unwrap();
+        // Java voters elect this empty leader. Quorate's would wait for node 3.
+        cluster.end_empty_wait(&[id]).unwrap();
         cluster.start(id).unwrap();
     }
     let empty = wait_for_commit(&cluster, &[1, 2]);

@@ -73,6 +73,8 @@ fn the_former_sole_voter_keeps_its_log_from_a_second_history() {
         cluster.end(1, End::Terminate).unwrap();
         let log = batches_below(cluster.node(1).unwrap(), i64::MAX);
         let end = log.last().unwrap().end().0;
+        // Empty Java voters create this second history. Quorate's would wait for node 1.
+        cluster.end_empty_wait(&[2, 3]).unwrap();
         [2, 3].into_iter().for_each(|id| start(&mut cluster, id, 3));
         wait_until("a longer log", || cluster.wait_for_leader(0).unwrap().high_watermark > end);
         for _restart in 0..2 {
@@ -89,11 +91,13 @@ fn the_former_sole_voter_keeps_its_log_from_a_second_history() {
         cluster.wait_for_leader(0).unwrap();
         for voters in [2, 3] {
             cluster.wipe(voters).unwrap();
+            std::fs::write(cluster.node(voters).unwrap().log(), "").unwrap();
+            start(&mut cluster, voters, voters);
+            cluster.wait_for_log(voters, "the repair is complete").unwrap();
             for id in 1..voters {
                 cluster.end(id, End::Terminate).unwrap();
                 start(&mut cluster, id, voters);
             }
-            start(&mut cluster, voters, voters);
             wait_for_equal_logs(&mut cluster, voters);
         }
         assert_eq!(batches_below(cluster.node(3).unwrap(), end), log);
@@ -105,6 +109,8 @@ fn the_former_sole_voter_keeps_its_log_from_a_second_history() {
 fn new_voters_do_not_elect_a_lagging_voter() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = running(&dir, 3, 5, BUSY);
+    // Like Java voters, the new ones can vote although node 3 has never responded to them.
+    cluster.end_empty_wait(&[4, 5]).unwrap();
     wait_for_equal_logs(&mut cluster, 3);
     cluster.end(3, End::Terminate).unwrap();
     // The new voters copy the start of an epoch of which node 3 has never heard.
@@ -135,6 +141,7 @@ fn two_new_voters_get_no_vote_from_the_old_list_and_never_erase_its_log() {
     let properties = format!("{BUSY}\ncontroller.quorum.fetch.timeout.ms=2000");
     let mut cluster = running(&dir, 3, 5, &properties);
     (4..=5).for_each(|id| start(&mut cluster, id, 5));
+    (4..=5).for_each(|id| cluster.wait_for_log(id, "the repair is complete").unwrap());
     wait_for_equal_logs(&mut cluster, 5);
     cluster.end(3, End::Terminate).unwrap();
     let advance = |cluster: &mut ProcessCluster, ids: [i32; 2]| {
@@ -154,8 +161,9 @@ fn two_new_voters_get_no_vote_from_the_old_list_and_never_erase_its_log() {
     let epoch = cluster.wait_for_leader(0).unwrap().epoch;
     cluster.kill_all();
 
-    // An empty node 3 does help them, as a Java voter would.
+    // An empty node 3 that votes at once, as a Java voter would, does help them.
     cluster.wipe(3).unwrap();
+    cluster.end_empty_wait(&[3]).unwrap();
     (3..=5).for_each(|id| start(&mut cluster, id, 5));
     while cluster.wait_for_leader(0).unwrap().epoch <= epoch + 2 {
         cluster.kill_all();

@@ -142,6 +142,7 @@ pub(super) fn unknown_name(stage: &Stage) -> Result<()> {
 pub(super) fn vanished_hosts(stage: &Stage) -> Result<()> {
     let specs = ["127.0.0.1", "c2.invalid", "c3.invalid"].map(|it| NodeSpec::quorate().host(it));
     let mut cluster = stage.with_pages().controllers(specs).format()?;
+    cluster.end_empty_wait(&[1])?;
     cluster.start(1)?;
     let expected = [("unresolvable-name", 1), ("majority-down", -1)];
     let texts = ["1 of 3 voters", "voter 3: its host name does not resolve", "quorate recover"];

@@ -40,6 +40,7 @@ fn run(stage: &Stage, release: &Release) -> Result<String> {
         .properties(NO_IDLE_WRITES)
         .format()?;
     let mut probe = Probe::new(cluster.port(1)?);
+    cluster.end_empty_wait(&[1, 2])?;
     cluster.start(1)?;
     cluster.start(2)?;
     wait_for("a backlog of 2 MB", TIMEOUT, || {

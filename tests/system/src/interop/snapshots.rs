@@ -355,6 +355,8 @@ impl Scenario {
         let (before, log_dir) = (self.leader, self.log_dir(QUORATE)?);
         self.quorum.end(QUORATE, End::Kill)?;
         self.quorum.wipe(QUORATE)?;
+        // Like a voter that has been away since the cluster began, it votes without records.
+        self.quorum.end_empty_wait(&[QUORATE])?;
         self.quorum.start(QUORATE)?;
         let deadline = Instant::now() + TIMEOUT;
         let stored = loop {

@@ -40,6 +40,7 @@ fn java_leader(stage: &Stage, release: &Release) -> Result<String> {
     let ours = ours.properties("controller.quorum.fetch.timeout.ms=8000");
     let [eager, idle] = [20_000, 3_600_000].map(|ms| ours.clone().properties(&pool(cluster, ms)));
     [1, 2, SPARE].into_iter().try_for_each(|id| cluster.replace(id, eager.clone()))?;
+    cluster.end_empty_wait(&[1, 2])?;
     [1, 2].into_iter().try_for_each(|id| cluster.start(id))?;
     cluster.wait_for_leader(0)?;
     cluster.start(JAVA)?;

@@ -43,6 +43,7 @@ fn run(stage: &Stage, release: &Release) -> Result<String> {
     let quorum = &mut builder.controllers(specs).initial_voters(3).format()?;
 
     stage.step("the target survives the command and a restart of all nodes", || {
+        quorum.end_empty_wait(&QUORATE)?;
         QUORATE.into_iter().try_for_each(|id| quorum.start(id))?;
         quorum.wait_for_leader(0)?;
         let command = reassign(quorum, "1,2,3,4")?;

@@ -63,7 +63,9 @@ async fn a_first_voter_with_other_data_stops_at_the_first_batch() {
 async fn no_snapshot_overwrites_the_data_of_a_late_first_voter() {
     let (fleet, stored, mut others) = (Fleet::new(), database(5), Vec::new());
     for id in [1, 2] {
-        others.push(first_voter(&fleet, id, 3).start(Sum::default()).await.unwrap());
+        let builder = first_voter(&fleet, id, 3);
+        quorate_testkit::end_empty_wait(&quorate_storage::RealFs, &fleet.dir(id), id).unwrap();
+        others.push(builder.start(Sum::default()).await.unwrap());
     }
     for node in &others {
         wait_for(node, |it| it.snapshot.is_some()).await;

@@ -47,6 +47,8 @@ pub(crate) fn start_with(
 ) -> Running {
     let mut cluster = LocalCluster::new(voters.len().try_into().unwrap());
     voters.iter().for_each(|(id, port)| cluster.set_port(*id, *port));
+    // A fake peer does not confirm that it is empty.
+    cluster.end_empty_wait(&[id]);
     cluster.start_with(id, |directory, mut config| {
         change(&mut config.core);
         Node::start(directory, config, Recorder::default())

@@ -28,6 +28,10 @@ directory, and start every voter that still exists. Each voter that does not res
 with --lost-voter, and must never be started on its old directory again. If several voters are
 under repair, begin with the one whose usable log has the highest last epoch, then end offset.
 
+An empty voter waits until every other voter has responded. If the cluster has never run, and a
+voter cannot start yet, accept the loss on each running voter in turn. Nothing is lost then, and the
+missing voter may start later.
+
 Examples:
   quorate log repair -c controller.properties
   quorate log repair -c controller.properties --accept-loss  # a sole voter
