@@ -233,9 +233,10 @@ impl Replica {
     /// Ends the comparison with a leader that has just responded.
     fn accept_leader(&mut self, now: Instant) {
         let is_repeated = self.comparison().is_some_and(|comparison| comparison.is_repeated);
+        let is_progress = !is_repeated && !self.is_in_grace();
         self.end_comparison();
         // A leader that answers only the comparisons must still reach the fetch timeout.
-        if !is_repeated && let Role::Follower(role) = &mut self.role {
+        if is_progress && let Role::Follower(role) = &mut self.role {
             role.on_receiving(now + self.config.fetch_timeout);
         }
     }

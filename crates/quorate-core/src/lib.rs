@@ -31,6 +31,7 @@ pub mod config;
 pub mod contradiction;
 mod discovery;
 mod error_code;
+mod grace;
 #[doc(hidden)]
 pub mod guard;
 mod hints;

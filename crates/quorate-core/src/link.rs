@@ -8,11 +8,13 @@ use crate::role::Role;
 
 impl Replica {
     pub(crate) fn extend_fetch(&mut self, now: Instant, id: CorrelationId) {
+        // The beginning of a response that never ends must not buy the leader a whole timeout.
+        let time = if self.is_in_grace() { self.grace_period() } else { self.config.fetch_timeout };
         if let Some(from) = self.outbox.extend_timeout(id, now + self.config.request_timeout)
             && let Role::Follower(role) = &mut self.role
             && role.leader == from
         {
-            role.on_receiving(now + self.config.fetch_timeout);
+            role.on_receiving(now + time);
         }
     }
 

@@ -8,6 +8,7 @@
 //! | Unattached, Candidate | Prospective | a voter's election timeout |
 //! | Follower | Prospective | a voter's fetch timeout, or an early round (`hints.rs`) |
 //! | Prospective | Follower, or Unattached without a leader | the pre-vote is lost or times out |
+//! | Prospective | Follower | the leader rejects a hinted round, or the first one (`grace.rs`) |
 //! | Prospective | Candidate | the pre-vote is won, or a voter does not support it (epoch + 1) |
 //! | Candidate | Leader | a majority granted its votes |
 //! | Leader | Resigned | check-quorum, `Input::Resign`, a disk fault, shutdown, removal, transfer |
@@ -25,7 +26,7 @@ mod unattached;
 
 pub(crate) use candidate::{Candidate, Rivals};
 pub(crate) use download::{Download, DownloadBackoff, Mismatch};
-pub(crate) use follower::{Follower, HostHint};
+pub(crate) use follower::{Follower, Grace, HostHint};
 pub(crate) use leader::{
     Change, ChangeKind, Leader, Parked, Reassignment, Stage, TargetRequest, Window,
 };
@@ -161,7 +162,17 @@ impl Replica {
             None => self.fresh_election_deadline(cx.now),
         };
         let tally = Tally::new(self.config.node, self.voters.voters());
-        let role = Prospective { leader, endpoints, tally, election_deadline, early, restarts: 0 };
+        let offers_grace = early.is_none()
+            && matches!(&self.role, Role::Follower(role) if role.grace == Grace::Available);
+        let role = Prospective {
+            leader,
+            endpoints,
+            tally,
+            election_deadline,
+            early,
+            offers_grace,
+            restarts: 0,
+        };
         self.enter(cx, Role::Prospective(role), reason);
         self.begin_round(true);
         self.delay_pre_votes(cx.now);

@@ -9,7 +9,7 @@ use crate::message::Unreachable;
 use crate::outbox::Context;
 use crate::reasons;
 use crate::replica::{Replica, Shutdown};
-use crate::role::{HostHint, Role, Window};
+use crate::role::{Grace, HostHint, Role, Window};
 
 /// The longest time for which a stopping sole voter waits for its observers.
 const OBSERVER_DRAIN: Duration = Duration::from_secs(1);
@@ -125,12 +125,17 @@ impl Replica {
         false
     }
 
-    /// Ends a failed pre-vote: follows the last known leader again, or becomes Unattached.
+    /// Ends a failed pre-vote.
     pub(crate) fn give_up_pre_vote(&mut self, cx: &mut Context<'_>, reason: &'static str) {
         if matches!(&self.role, Role::Prospective(role) if role.early.is_none()) {
             self.search_for_voters();
             self.on_pre_vote_failed();
         }
+        self.leave_pre_vote(cx, reason);
+    }
+
+    /// Follows the last known leader again, or becomes Unattached.
+    pub(crate) fn leave_pre_vote(&mut self, cx: &mut Context<'_>, reason: &'static str) {
         let Role::Prospective(role) = &self.role else {
             return;
         };
@@ -143,6 +148,7 @@ impl Replica {
                     self.return_from_early_round(cx.now, early);
                 } else if let Role::Follower(role) = &mut self.role {
                     role.has_timed_out = true;
+                    role.grace = Grace::Spent;
                 }
             }
             leader => self.become_unattached(cx, self.epoch, leader, reason),

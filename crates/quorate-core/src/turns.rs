@@ -27,7 +27,7 @@ use core::time::Duration;
 use crate::ids::{Instant, NodeId};
 use crate::message::{VoteRequest, VoterAnswer};
 use crate::replica::Replica;
-use crate::role::{Rivals, Role, Tally};
+use crate::role::{Grace, Rivals, Role, Tally};
 
 impl Replica {
     /// Schedules the campaign of a follower whose fetch timeout has passed.
@@ -52,7 +52,10 @@ impl Replica {
         let turn_at = now + length * distance.max(1);
         let is_ahead = log_end > rival.log_end;
         match &mut self.role {
-            Role::Follower(role) if is_ahead && role.has_timed_out => {
+            // In the grace period, the leader may need this voter's Fetch, and a retry is near.
+            Role::Follower(role)
+                if is_ahead && role.has_timed_out && role.grace != Grace::Running =>
+            {
                 role.turn_at.get_or_insert(turn_at);
             }
             // The limit keeps a rival that cannot receive responses from blocking this voter.

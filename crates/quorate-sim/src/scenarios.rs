@@ -1,5 +1,6 @@
 //! Named scenarios. Each generates a plan from a seed, and has expectations beyond the checkers.
 
+mod bare_majority;
 mod caught_up;
 mod clock_jumps;
 mod commit_latency;
@@ -169,6 +170,7 @@ pub const ALL: &[Scenario] = &[
     failing_voter::SCENARIO,
     hosts::UNDER_FAULTS,
     hosts::LOST,
+    bare_majority::SCENARIO,
 ];
 
 /// Finds a scenario by name.

@@ -21,6 +21,16 @@ pub(crate) enum HostHint {
     Withdrawn,
 }
 
+/// The one short period in which a leader that has reached the fetch timeout, but rejects the
+/// pre-vote, can serve a Fetch after all (`grace.rs`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Grace {
+    Available,
+    Running,
+    /// A round has failed since the leader last served a Fetch, or the leader has handed over.
+    Spent,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Follower {
     pub(crate) leader: NodeId,
@@ -44,6 +54,7 @@ pub(crate) struct Follower {
     pub(crate) is_resumed: bool,
     /// The fetch timeout has passed since the leader last responded.
     pub(crate) has_timed_out: bool,
+    pub(crate) grace: Grace,
     /// When to campaign after the fetch timeout; see `turns.rs`.
     pub(crate) turn_at: Option<Instant>,
     /// The last Fetch returned at once without progress. A second such Fetch causes a backoff.
@@ -81,6 +92,7 @@ impl Follower {
             early_rounds: 0,
             is_resumed: false,
             has_timed_out: false,
+            grace: Grace::Available,
             turn_at: None,
             was_idle: false,
             comparison: None,
@@ -117,6 +129,7 @@ impl Follower {
             self.resets = 0;
             self.is_resumed = false;
             self.has_timed_out = false;
+            self.grace = Grace::Available;
             self.turn_at = None;
             self.early_at = None;
             self.early_rounds = 0;
@@ -195,6 +208,9 @@ impl Follower {
         self.early_rounds = early.rounds;
         self.host = early.host;
         self.early_at = campaign_at;
+        if early.handed_over {
+            self.grace = Grace::Spent;
+        }
     }
 
     pub(crate) fn has_fetched(&self) -> bool {
@@ -220,6 +236,7 @@ impl Follower {
             self.early_rounds = 0;
         }
         self.handed_over = true;
+        self.grace = Grace::Spent;
         self.early_at = Some(campaign_at);
         self.turn_at = None;
         self.fetch_deadline = fetch_deadline;

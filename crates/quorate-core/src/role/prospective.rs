@@ -15,6 +15,8 @@ pub(crate) struct Prospective {
     pub(crate) tally: Tally,
     pub(crate) election_deadline: Instant,
     pub(crate) early: Option<EarlyRound>,
+    /// The leader's rejection ends this round, and begins the grace period (`grace.rs`).
+    pub(crate) offers_grace: bool,
     /// How often the round has restarted for another voter's pre-vote; see `turns.rs`.
     pub(crate) restarts: u32,
 }
@@ -38,6 +40,7 @@ impl Prospective {
         let rounds = self.early.filter(|early| early.handed_over).map_or(1, |early| early.rounds);
         self.early =
             Some(EarlyRound { fetch_deadline, rounds, handed_over: true, host: HostHint::None });
+        self.offers_grace = false;
     }
 
     /// Whether only a hint started this round, so that the leader may be alive.

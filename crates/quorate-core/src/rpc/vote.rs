@@ -223,6 +223,7 @@ impl Replica {
             {
                 self.give_up_pre_vote(cx, reasons::LEADER_ALIVE)
             }
+            Role::Prospective(_) if self.earns_grace(from, &response) => self.begin_grace(cx),
             Role::Candidate(role) if role.tally.is_lost() => self.end_round(cx, Some(false)),
             _ => {
                 self.try_candidacy(cx);

@@ -431,6 +431,11 @@ impl Harness {
             let response = Err(peers::unreachable(&why)?);
             return self.step(Input::Response { id, response });
         }
+        if kind == "progress" {
+            let (_, id, _) = self.asked_of(&from, 0)?;
+            self.handle(Command::FetchProgress(id))?;
+            return self.step(Input::Tick);
+        }
         let request = peers::request(self, &from, &kind, words)?;
         self.last_request += 1;
         let id = RequestId(self.last_request);
