@@ -10,6 +10,8 @@
 //! won within a few δ, or the leader rejects it, the voter returns to Follower with its old fetch
 //! deadline. Each further hint begins another round, with exponential backoff.
 //!
+//! A follower that downloads a snapshot only grants pre-votes after a hint. It cannot win a round.
+//!
 //! A leader's host that stops acknowledging packets is a hint too (ADR 24). The network layer
 //! repeats that hint while it holds, and withdraws it when the host responds.
 //!

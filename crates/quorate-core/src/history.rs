@@ -138,7 +138,7 @@ impl Replica {
         role.comparison = Some(Box::new(Comparison { record, batch: None, is_repeated: true }));
         // What the previous connection has shown need not hold for the next one.
         role.is_announced = false;
-        if role.download.is_none() {
+        if role.running_download().is_none() {
             role.snapshot_check = SnapshotCheck::NotStarted;
         }
     }

@@ -13,8 +13,9 @@
 //! | Candidate | Leader | a majority granted its votes |
 //! | Leader | Resigned | check-quorum, `Input::Resign`, a disk fault, shutdown, removal, transfer |
 //!
-//! Every transition cancels the requests in flight and any snapshot download. The election state is
-//! written if the epoch, leader or vote changed, which is never so for Prospective and Resigned.
+//! Every transition cancels the requests in flight. It also cancels a snapshot download, except for
+//! a pre-vote round that returns to the same leader. The election state is written if the epoch,
+//! leader or vote changed, which is never so for Prospective and Resigned.
 
 mod candidate;
 mod download;
@@ -74,6 +75,15 @@ impl Role {
             Role::Candidate(_) => None,
             Role::Leader(_) | Role::Resigned(_) => Some(me),
             Role::Follower(role) => Some(role.leader),
+        }
+    }
+
+    /// The snapshot download, whether it is running or paused.
+    pub(crate) fn download_mut(&mut self) -> Option<&mut Download> {
+        match self {
+            Role::Follower(role) => role.download.as_mut(),
+            Role::Prospective(role) => role.download.as_deref_mut(),
+            _ => None,
         }
     }
 }
@@ -164,6 +174,10 @@ impl Replica {
         let tally = Tally::new(self.config.node, self.voters.voters());
         let offers_grace = early.is_none()
             && matches!(&self.role, Role::Follower(role) if role.grace == Grace::Available);
+        let download = match &mut self.role {
+            Role::Follower(role) => role.pause_download(),
+            _ => None,
+        };
         let role = Prospective {
             leader,
             endpoints,
@@ -171,6 +185,7 @@ impl Replica {
             election_deadline,
             early,
             offers_grace,
+            download,
             restarts: 0,
         };
         self.enter(cx, Role::Prospective(role), reason);
@@ -285,6 +300,9 @@ impl Replica {
             Role::Leader(leader) => self.leave_leader(cx, *leader),
             Role::Follower(mut follower) => {
                 cx.output.snapshot_writes.extend(follower.abandon_download());
+            }
+            Role::Prospective(Prospective { download: Some(download), .. }) => {
+                cx.output.snapshot_writes.extend(download.abandon());
             }
             _ => {}
         }

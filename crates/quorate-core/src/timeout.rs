@@ -136,14 +136,18 @@ impl Replica {
 
     /// Follows the last known leader again, or becomes Unattached.
     pub(crate) fn leave_pre_vote(&mut self, cx: &mut Context<'_>, reason: &'static str) {
-        let Role::Prospective(role) = &self.role else {
+        let Role::Prospective(role) = &mut self.role else {
             return;
         };
         let early = role.early;
         match role.leader {
             Some(leader) if !role.endpoints.is_empty() => {
                 let endpoints = role.endpoints.clone();
+                let download = role.download.take();
                 self.become_follower(cx, self.epoch, leader, endpoints, reason);
+                if let Role::Follower(role) = &mut self.role {
+                    role.download = download.map(|download| *download);
+                }
                 if let Some(early) = early {
                     self.return_from_early_round(cx.now, early);
                 } else if let Role::Follower(role) = &mut self.role {

@@ -19,6 +19,7 @@ mod hints;
 mod hosts;
 mod idle;
 mod inbound_only;
+mod interrupted_download;
 mod isolated_follower;
 mod isolated_leader;
 mod killed_leader;
@@ -171,6 +172,7 @@ pub const ALL: &[Scenario] = &[
     hosts::UNDER_FAULTS,
     hosts::LOST,
     bare_majority::SCENARIO,
+    interrupted_download::SCENARIO,
 ];
 
 /// Finds a scenario by name.

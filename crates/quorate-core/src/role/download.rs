@@ -1,4 +1,7 @@
-//! A follower's snapshot download (KIP-630), which any role change cancels.
+//! A follower's snapshot download (KIP-630).
+//!
+//! A pre-vote round only pauses an incomplete download, because the leader and its snapshot usually
+//! outlive the round. Any other role change cancels it.
 //!
 //! The next chunk is requested once storage is writing the last, so at most two are in memory.
 
@@ -7,6 +10,7 @@ use alloc::string::String;
 use core::time::Duration;
 
 use crate::ids::{Instant, OffsetAndEpoch};
+use crate::io::SnapshotWrite;
 use crate::message::SnapshotSlice;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -22,6 +26,9 @@ pub(crate) struct Download {
     /// The latest FetchSnapshot requested a chunk, and was not a zero-byte keep-alive.
     pub(crate) awaits_chunk: bool,
     pub(crate) requested_at: Instant,
+    /// A pre-vote round has interrupted the download. It resumes when the leader offers a snapshot
+    /// again, so that the leader passes the same checks as for a new download.
+    pub(crate) is_paused: bool,
 }
 
 /// Delays the next download after a snapshot was corrupt or could not be stored, because each retry
@@ -77,7 +84,13 @@ impl Download {
             stored: 0,
             awaits_chunk: false,
             requested_at: now,
+            is_paused: false,
         }
+    }
+
+    /// The write that deletes the partial file, if there is one.
+    pub(crate) fn abandon(self) -> Option<SnapshotWrite> {
+        self.has_begun().then_some(SnapshotWrite::Abandon { id: self.id })
     }
 
     /// Whether storage has been given a chunk.

@@ -117,8 +117,21 @@ impl Follower {
 
     /// Cancels any snapshot download, and returns the write that deletes its partial file.
     pub(crate) fn abandon_download(&mut self) -> Option<SnapshotWrite> {
-        let download = self.download.take().filter(Download::has_begun)?;
-        Some(SnapshotWrite::Abandon { id: download.id })
+        self.download.take()?.abandon()
+    }
+
+    /// Takes the download for the length of a pre-vote round. A complete one is not kept, because
+    /// storage may report it during the round, when no snapshot can be installed.
+    pub(crate) fn pause_download(&mut self) -> Option<Box<Download>> {
+        let mut download = self.download.take_if(|download| !download.is_complete())?;
+        download.is_paused = true;
+        download.awaits_chunk = false;
+        Some(Box::new(download))
+    }
+
+    /// The download, unless it is paused.
+    pub(crate) fn running_download(&self) -> Option<&Download> {
+        self.download.as_ref().filter(|download| !download.is_paused)
     }
 
     /// Restarts the fetch timeout after a successful fetch, unless the leader has since resigned.
@@ -140,12 +153,19 @@ impl Follower {
     /// When to campaign, unless the leader responds first.
     pub(crate) fn campaign_at(&self) -> Instant {
         let regular = self.turn_at.unwrap_or(self.fetch_deadline);
-        self.early_at.map_or(regular, |at| at.min(regular))
+        self.early_round_at().map_or(regular, |at| at.min(regular))
+    }
+
+    /// When to begin an early round. A follower with a download lacks committed records and cannot
+    /// win, so a hint would only cost it the chunk in flight. The hint applies afterwards.
+    fn early_round_at(&self) -> Option<Instant> {
+        self.early_at.filter(|_| self.handed_over || self.download.is_none())
     }
 
     /// The early round that is due now, if the fetch timeout has not passed yet.
     pub(crate) fn early(&self, now: Instant) -> Option<EarlyRound> {
-        let is_early = self.early_at.is_some_and(|at| at <= now) && now < self.fetch_deadline;
+        let is_early =
+            self.early_round_at().is_some_and(|at| at <= now) && now < self.fetch_deadline;
         is_early.then(|| EarlyRound {
             fetch_deadline: self.fetch_deadline,
             rounds: self.early_rounds.saturating_add(1),

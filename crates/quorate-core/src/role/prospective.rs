@@ -1,8 +1,9 @@
 //! Prospective: requests pre-votes (KIP-996). Candidate uses the same `Tally`.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 
-use super::HostHint;
+use super::{Download, HostHint};
 use crate::ids::{Endpoints, Instant, NodeId};
 use crate::voters::VoterSet;
 
@@ -17,6 +18,8 @@ pub(crate) struct Prospective {
     pub(crate) early: Option<EarlyRound>,
     /// The leader's rejection ends this round, and begins the grace period (`grace.rs`).
     pub(crate) offers_grace: bool,
+    /// The paused download, which the follower gets back if it returns to `leader`.
+    pub(crate) download: Option<Box<Download>>,
     /// How often the round has restarted for another voter's pre-vote; see `turns.rs`.
     pub(crate) restarts: u32,
 }

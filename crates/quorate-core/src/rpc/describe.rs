@@ -50,7 +50,7 @@ impl Replica {
     /// Returns this replica's current local view.
     pub fn describe(&self, now: crate::Instant) -> ReplicaDescription {
         let download = match &self.role {
-            Role::Follower(role) => role.download.as_ref(),
+            Role::Follower(role) => role.running_download(),
             _ => None,
         };
         ReplicaDescription {

@@ -39,7 +39,9 @@ impl Replica {
         };
         self.forget_failed_fallback();
         let Some(to) = to else { return };
-        if matches!(&self.role, Role::Follower(role) if role.leader == to.id && role.download.is_some())
+        if let Role::Follower(role) = &self.role
+            && role.leader == to.id
+            && role.running_download().is_some()
         {
             return self.send_fetch_snapshot(cx, to);
         }

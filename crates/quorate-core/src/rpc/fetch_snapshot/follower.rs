@@ -73,7 +73,8 @@ impl Replica {
         // Continue a running download even if a newer snapshot is offered, or a large download over
         // a flaky link might never finish. The leader reports if the older snapshot is gone.
         if let Role::Follower(role) = &mut self.role {
-            role.download.get_or_insert_with(|| Download::new(id, now));
+            let download = role.download.get_or_insert_with(|| Download::new(id, now));
+            download.is_paused = false;
         }
         Handled::Done
     }
@@ -235,14 +236,14 @@ impl Replica {
 
     /// Records that storage has accepted the download up to byte `through`, and resumes requests.
     pub(crate) fn on_snapshot_stored(&mut self, id: OffsetAndEpoch, through: u64) {
-        let Role::Follower(role) = &mut self.role else {
+        let Some(download) = self.role.download_mut().filter(|download| download.id == id) else {
             return;
         };
-        if let Some(download) = role.download.as_mut().filter(|download| download.id == id) {
-            download.on_stored(through);
-            if !download.waits_for_storage() {
-                self.outbox.end_pause(role.leader);
-            }
+        download.on_stored(through);
+        if !download.waits_for_storage()
+            && let Role::Follower(role) = &self.role
+        {
+            self.outbox.end_pause(role.leader);
         }
     }
 
@@ -256,11 +257,8 @@ impl Replica {
         if self.finishing == Some(id) {
             self.finishing = None;
         }
-        let download = match &self.role {
-            Role::Follower(role) => role.download.as_ref().filter(|download| download.id == id),
-            _ => None,
-        };
-        let is_complete = download.map(Download::is_complete);
+        let download = self.role.download_mut().filter(|download| download.id == id);
+        let is_complete = download.map(|download| download.is_complete());
         let is_needed = is_complete == Some(true)
             && self.may(Permission::Follow)
             && id.offset > self.committed
@@ -281,10 +279,10 @@ impl Replica {
                 cx.output.snapshot_writes.push(SnapshotWrite::Abandon { id });
                 self.download_backoff =
                     Some(DownloadBackoff::after_failure(self.download_backoff, id, cx.now));
-                if let Some(leader) = leader
+                if let Role::Follower(role) = &self.role
                     && !self.outbox.is_fetching()
                 {
-                    self.outbox.back_off(leader, cx.now + self.config.retry_backoff);
+                    self.outbox.back_off(role.leader, cx.now + self.config.retry_backoff);
                 }
             }
         }
@@ -295,9 +293,13 @@ impl Replica {
 
     /// Ends the download, so that the follower returns to Fetch.
     fn forget_download(&mut self) {
-        if let Role::Follower(role) = &mut self.role {
-            role.download = None;
-            self.outbox.end_pause(role.leader);
+        match &mut self.role {
+            Role::Follower(role) => {
+                role.download = None;
+                self.outbox.end_pause(role.leader);
+            }
+            Role::Prospective(role) => role.download = None,
+            _ => {}
         }
     }
 
