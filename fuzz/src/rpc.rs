@@ -134,7 +134,7 @@ fn answer(api: ApiKey, version: i16, bytes: &[u8]) {
             let (outcome, bytes) = match fetch.outcome {
                 FetchOutcome::Records(batches) => {
                     received(&batches);
-                    if batches.rejected.is_some() {
+                    if batches.rejected.is_some() || batches.header.is_some() {
                         return;
                     }
                     let (from, to) = (Offset(0), Offset(0));
@@ -257,6 +257,7 @@ pub(crate) fn example(api: ApiKey) -> Request {
             max_wait_ms: 0,
             max_bytes: 1,
             high_watermark: FetcherHighWatermark::Unknown,
+            header_only: false,
         }),
     }
 }

@@ -167,6 +167,7 @@ impl Quorum {
             max_bytes: 1 << 20,
             high_watermark: FetcherHighWatermark::Known(offset),
             endpoints: Endpoints::new(),
+            header_only: false,
         });
         let input = Input::Request { id: RequestId(1), via: self.via.clone(), request };
         let node = &mut self.nodes[leader];
@@ -353,7 +354,7 @@ impl Node {
         }
         let first = self.tail.iter().position(|batch| batch.base == range.from);
         let first = first.expect("a follower is not far behind");
-        Received { batches: self.tail.range(first..).cloned().collect(), rejected: None }
+        Received { batches: self.tail.range(first..).cloned().collect(), ..Received::default() }
     }
 }
 

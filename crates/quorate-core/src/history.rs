@@ -196,9 +196,9 @@ impl Replica {
             return Handled::BackOff;
         };
         let evidence = match &response.outcome {
-            FetchOutcome::Records(received) => match received.batches.first() {
-                Some(theirs) if (theirs.base..theirs.end).contains(record) => match batch {
-                    Some(ours) if *ours == theirs.bytes => Evidence::SameBatch,
+            FetchOutcome::Records(received) => match received.first_offsets() {
+                Some(offsets) if offsets.contains(record) => match batch {
+                    Some(ours) if received.begins_with(ours) => Evidence::SameBatch,
                     Some(_) => Evidence::Contradiction(self.log.end_and_epoch()),
                     None => Evidence::NoLocalBatch,
                 },

@@ -9,6 +9,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Debug;
 use core::hash::Hash;
+use core::ops::Range;
 use core::time::Duration;
 
 use bytes::Bytes;
@@ -213,6 +214,9 @@ pub struct FetchRequest {
     /// The endpoints of an observer that may become a voter, so that it can be added by id alone.
     /// Kafka does not send them.
     pub endpoints: Endpoints,
+    /// The fetcher compares its log, and needs only the header of the first batch. The leader's RPC
+    /// layer then omits the rest. Kafka ignores this, and sends whole batches.
+    pub header_only: bool,
 }
 
 /// The high watermark that a fetcher reports (KIP-1166).
@@ -273,6 +277,37 @@ pub struct Received {
     pub batches: Vec<ReceivedBatch>,
     /// The reason why the rest was rejected, unless it was merely incomplete.
     pub rejected: Option<String>,
+    /// The header that a leader sends in place of batches, for [`FetchRequest::header_only`].
+    pub header: Option<ReceivedHeader>,
+}
+
+impl Received {
+    /// The offsets of the first batch, whether all of it has arrived or only its header.
+    pub(crate) fn first_offsets(&self) -> Option<Range<Offset>> {
+        match &self.header {
+            Some(header) => Some(header.base..header.end),
+            None => self.batches.first().map(|batch| batch.base..batch.end),
+        }
+    }
+
+    /// Whether the first batch is a copy of this encoded batch.
+    pub(crate) fn begins_with(&self, batch: &Bytes) -> bool {
+        match &self.header {
+            Some(header) => batch.starts_with(&header.bytes),
+            None => self.batches.first().is_some_and(|first| first.bytes == *batch),
+        }
+    }
+}
+
+/// The header of a record batch. Its epoch, timestamps and checksum identify the batch.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct ReceivedHeader {
+    /// The offset of the batch's first record.
+    pub base: Offset,
+    /// The offset after its last record.
+    pub end: Offset,
+    /// The whole header, as the encoded batch begins with it.
+    pub bytes: Bytes,
 }
 
 /// A received record batch.

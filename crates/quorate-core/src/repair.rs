@@ -349,6 +349,7 @@ impl Replica {
             max_bytes: 1,
             high_watermark: FetcherHighWatermark::Unknown,
             endpoints: Endpoints::new(),
+            header_only: false,
         });
         self.outbox.request(cx, Destination { id, endpoint }, probe, self.config.request_timeout);
     }

@@ -200,8 +200,8 @@ impl Replica {
     ) -> bool {
         let Some(change) = &mut self.list_change else { return false };
         let reason = match (outcome, &change.last_batch) {
-            (FetchOutcome::Records(theirs), Some(ours)) => match theirs.batches.first() {
-                Some(batch) if batch.bytes == *ours => {
+            (FetchOutcome::Records(theirs), Some(ours)) => match theirs.first_offsets() {
+                Some(_) if theirs.begins_with(ours) => {
                     (change.verified, change.refusal) = (Some(self.epoch), None);
                     return true;
                 }

@@ -6,6 +6,7 @@ use quorate_core::message::{
     CurrentLeader, ErrorCode, FetchOutcome, FetchRequest, FetchResponse, FetcherHighWatermark,
     Received, Unreachable,
 };
+use quorate_wire::batch::HEADER_LEN;
 use quorate_wire::message::{self as wire, Listener};
 use quorate_wire::{Records, Uuid};
 
@@ -23,6 +24,11 @@ const REPLICA_STATE_SINCE: i16 = 15;
 const NODES_SINCE: i16 = 17;
 /// In the request: nothing is said of a high watermark.
 const UNSAID: i64 = i64::MAX;
+/// The empty tagged field of a request that needs only the header of the first batch. Peers that do
+/// not know it skip it, and send the batch.
+const HEADER_ONLY_TAG: u32 = 31001;
+/// The tagged field of the response's partition that then has the header, in place of records.
+const HEADER_TAG: u32 = 31000;
 
 pub(crate) fn request_in(
     request: wire::FetchRequest,
@@ -55,6 +61,7 @@ pub(crate) fn request_in(
             true => endpoints_in(request.listeners),
             false => Endpoints::new(),
         },
+        header_only: request.unknown.get(HEADER_ONLY_TAG).is_some(),
     })
 }
 
@@ -104,6 +111,9 @@ pub(crate) fn request_out(
         REPLICA_STATE_SINCE.. => fetch.replica_state.replica_id = request.replica.id.0,
         _ => fetch.replica_id = request.replica.id.0,
     }
+    if request.header_only {
+        fetch.unknown.push(HEADER_ONLY_TAG, Bytes::new());
+    }
     Some(fetch)
 }
 
@@ -116,6 +126,7 @@ pub(crate) fn response_out<R>(
     response: &FetchResponse<R>,
     records: Vec<Bytes>,
     version: i16,
+    header_only: bool,
 ) -> wire::FetchResponse {
     let current = &response.current;
     let mut partition = wire::FetchPartitionData {
@@ -133,6 +144,11 @@ pub(crate) fn response_out<R>(
         ..Default::default()
     };
     match response.outcome {
+        FetchOutcome::Records(_) if header_only => {
+            if let Some(batch) = records.first() {
+                partition.unknown.push(HEADER_TAG, batch.slice(..HEADER_LEN));
+            }
+        }
         FetchOutcome::Records(_) => partition.records = Some(Records(records)),
         FetchOutcome::Diverging(OffsetAndEpoch { offset, epoch }) => {
             partition.diverging_epoch.epoch = epoch.0;
@@ -189,6 +205,8 @@ pub(crate) fn response_in(
         FetchOutcome::Snapshot(OffsetAndEpoch::new(end, Epoch(snapshot.epoch)))
     } else if snapshot.epoch >= 0 || snapshot.end_offset >= 0 {
         return Err(Unreachable::Malformed);
+    } else if let Some(header) = partition.unknown.get(HEADER_TAG) {
+        FetchOutcome::Records(records::check_header(header))
     } else {
         let bytes = partition.records.map(Records::into_bytes).unwrap_or_default();
         FetchOutcome::Records(records::check(bytes))

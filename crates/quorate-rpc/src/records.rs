@@ -3,9 +3,11 @@
 use bytes::Bytes;
 use quorate_core::ids::{Epoch, NodeId, Offset, ReplicaKey};
 use quorate_core::io::{Batch, Content};
-use quorate_core::message::{ControlRecord, KRaftVersion, Received, ReceivedBatch};
+use quorate_core::message::{ControlRecord, KRaftVersion, Received, ReceivedBatch, ReceivedHeader};
 use quorate_core::voters::{Voter, VoterSet};
-use quorate_wire::batch::{BatchError, batches, control_records, encode_control, encode_data};
+use quorate_wire::batch::{
+    BatchError, BatchHeader, HEADER_LEN, batches, control_records, encode_control, encode_data,
+};
 use quorate_wire::{EncodeError, batch, control as wire};
 
 use crate::alter_quorum::{target_in, target_out};
@@ -59,6 +61,23 @@ pub fn check(bytes: Bytes) -> Received {
         };
         received.rejected = Some(format!("batch at byte {position}: {rejected}"));
         return received;
+    }
+}
+
+/// Validates a batch header that has arrived without its records. A part of a header would match
+/// other batches too, so it is rejected.
+pub(crate) fn check_header(bytes: &Bytes) -> Received {
+    match BatchHeader::parse(bytes) {
+        Ok(parsed) => {
+            let base = Offset(parsed.base_offset);
+            // `parse` has checked that the sum fits.
+            let end = Offset(parsed.base_offset + i64::from(parsed.last_offset_delta) + 1);
+            let header = ReceivedHeader { base, end, bytes: bytes.slice(..HEADER_LEN) };
+            Received { header: Some(header), ..Received::default() }
+        }
+        Err(error) => {
+            Received { rejected: Some(format!("batch header: {error}")), ..Received::default() }
+        }
     }
 }
 

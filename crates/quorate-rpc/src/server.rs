@@ -46,6 +46,8 @@ pub struct AnswerFormat {
     pub api: ApiKey,
     /// The request's version.
     pub version: i16,
+    /// The request is a Fetch that needs only the header of the first batch.
+    pub header_only: bool,
     correlation_id: i32,
 }
 
@@ -119,7 +121,8 @@ pub fn decode_request_with_service(
     let Some(api) = ApiKey::from_code(header.request_api_key) else {
         return Err(RequestError::UnsupportedVersion { api: ApiKey::ApiVersions, version });
     };
-    let format = AnswerFormat { api, version, correlation_id: header.correlation_id };
+    let correlation_id = header.correlation_id;
+    let format = AnswerFormat { api, version, header_only: false, correlation_id };
     if !api.versions().contains(&version) {
         if api != ApiKey::ApiVersions {
             return Err(RequestError::UnsupportedVersion { api, version });
@@ -223,7 +226,8 @@ pub fn decode_request_with_service(
         }
         _ => return Err(RequestError::NotServed { api }),
     };
-    Ok(Decoded::Request(request, format))
+    let header_only = matches!(&request, Request::Fetch(fetch) if fetch.header_only);
+    Ok(Decoded::Request(request, AnswerFormat { header_only, ..format }))
 }
 
 /// Encodes the frame that rejects a request for the Raft layer with a top-level error.
@@ -235,7 +239,7 @@ pub fn encode_rejection(
     error: ErrorCode,
 ) -> Result<Vec<Bytes>, RequestError> {
     let ResponseFormat { api, version, correlation_id } = format;
-    match refuse(AnswerFormat { api, version, correlation_id }, error) {
+    match refuse(AnswerFormat { api, version, header_only: false, correlation_id }, error) {
         Ok(frame) => Ok(frame),
         Err(AnswerError::OtherApi(_)) => Err(RequestError::NotServed { api }),
         Err(AnswerError::Encode(_)) => Err(RequestError::UnsupportedVersion { api, version }),
@@ -277,7 +281,7 @@ pub fn encode_response(
             format.frame(&end_quorum_epoch::response_out(response))
         }
         (ApiKey::Fetch, Response::Fetch(response)) => {
-            format.frame(&fetch::response_out(response, records, version))
+            format.frame(&fetch::response_out(response, records, version, format.header_only))
         }
         (ApiKey::FetchSnapshot, Response::FetchSnapshot(response)) => {
             format.frame(&fetch_snapshot::response_out(response, records))

@@ -419,6 +419,9 @@ fn response(response: &Response<Received>) -> String {
                     if !batches.is_empty() {
                         let _ = write!(text, " batches={}", batches.join(","));
                     }
+                    if let Some(header) = &received.header {
+                        let _ = write!(text, " header={}..{}", header.base, header.end);
+                    }
                     let records = received.batches.iter().flat_map(|batch| &batch.control);
                     text.push_str(&control(records));
                     if let Some(why) = &received.rejected {

@@ -437,6 +437,7 @@ pub(super) fn request(source: &mut Source<'_>, config: &Config, facts: &Facts) -
                 max_wait_ms: 500,
                 max_bytes: 1 << 20,
                 high_watermark: FetcherHighWatermark::Known(facts.high_watermark),
+                header_only: false,
             })
         }
         _ => Request::Fetch(FetchRequest {
@@ -459,6 +460,7 @@ pub(super) fn request(source: &mut Source<'_>, config: &Config, facts: &Facts) -
                     offset => FetcherHighWatermark::Known(offset),
                 },
             },
+            header_only: false,
         }),
     }
 }
@@ -554,6 +556,7 @@ pub(super) fn answer(
                 _ => FetchOutcome::Records(Received {
                     batches: batches(source, facts, false),
                     rejected: (source.below(8) == 0).then(|| "bad CRC".to_owned()),
+                    header: None,
                 }),
             },
         }),
@@ -640,7 +643,7 @@ pub(super) fn honest_answer(
                 )),
                 _ => FetchOutcome::Records(Received {
                     batches: batches(source, facts, true),
-                    rejected: None,
+                    ..Received::default()
                 }),
             },
         }),

@@ -5,8 +5,9 @@ use quorate_core::message::{
     AddVoterRequest, BeginQuorumEpochRequest, Changed, ControlRecord, CurrentLeader,
     EndQuorumEpochRequest, ErrorCode, FetchOutcome, FetchRequest, FetchResponse,
     FetchSnapshotRequest, FetchSnapshotResponse, FetcherHighWatermark, KRaftVersion,
-    QuorumEpochResponse, Received, ReceivedBatch, Request, Response, SnapshotSlice, Unreachable,
-    UpdateKRaftVersionRequest, UpdateVoterRequest, UpdateVoterResponse, VoteRequest, VoteResponse,
+    QuorumEpochResponse, Received, ReceivedBatch, ReceivedHeader, Request, Response, SnapshotSlice,
+    Unreachable, UpdateKRaftVersionRequest, UpdateVoterRequest, UpdateVoterResponse, VoteRequest,
+    VoteResponse,
 };
 use quorate_core::{
     Endpoint, Endpoints, Epoch, ListenerName, NodeId, Offset, OffsetAndEpoch, ReplicaKey,
@@ -138,6 +139,7 @@ pub(crate) fn request(
                     true => endpoints,
                     false => Endpoints::new(),
                 },
+                header_only: false,
             })
         }
         "fetch-snapshot-request" => Request::FetchSnapshot(FetchSnapshotRequest {
@@ -306,5 +308,13 @@ fn fetch_outcome(words: &mut Words) -> Result<FetchOutcome<Received>, String> {
         let batch = batch.ok_or_else(|| format!("no batch has the offset {offset}"))?;
         batch.control.push((offset, record));
     }
-    Ok(FetchOutcome::Records(Received { batches, rejected: words.text("rejected") }))
+    let header = words.text("header").map(|text| header(&text)).transpose()?;
+    Ok(FetchOutcome::Records(Received { batches, rejected: words.text("rejected"), header }))
+}
+
+/// `6..7` is the beginning of the local batch with these offsets, and `6..7:other` is not.
+fn header(text: &str) -> Result<ReceivedHeader, String> {
+    let (base, end) = range(text.strip_suffix(":other").unwrap_or(text))?;
+    let bytes = Bytes::from(format!("batch {text}"));
+    Ok(ReceivedHeader { base: Offset(base), end: Offset(end), bytes })
 }

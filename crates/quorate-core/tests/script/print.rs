@@ -172,8 +172,9 @@ pub(crate) fn request(request: &Request) -> String {
             let wait = if fetch.max_wait_ms == 0 { " wait=0" } else { "" };
             let joins = if fetch.endpoints.is_empty() { "" } else { " endpoints" };
             let sender = if fetch.replica.id.is_replica() { "" } else { " anonymous" };
+            let header = if fetch.header_only { " header" } else { "" };
             format!(
-                "fetch epoch={} offset={offset} last={last} hw={hw}{wait}{joins}{sender}",
+                "fetch epoch={} offset={offset} last={last} hw={hw}{wait}{joins}{sender}{header}",
                 fetch.epoch
             )
         }

@@ -208,6 +208,7 @@ mod tests {
                 max_bytes: 1,
                 high_watermark: FetcherHighWatermark::Unsaid,
                 endpoints: Endpoints::new(),
+                header_only: false,
             };
             served.on_fetch(&request, &known, Offset(60), at(seconds))
         };

@@ -46,6 +46,7 @@ pub(crate) fn fetch(offset: i64) -> Request {
         max_wait_ms: 500,
         max_bytes: 1 << 20,
         high_watermark: FetcherHighWatermark::Unknown,
+        header_only: false,
     })
 }
 

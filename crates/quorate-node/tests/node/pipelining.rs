@@ -48,6 +48,7 @@ async fn fetch_from_a_leader(pipelining: bool) {
             max_bytes: 1 << 20,
             high_watermark: FetcherHighWatermark::Unknown,
             endpoints: Endpoints::new(),
+            header_only: false,
         };
         peers.send_or_offer(&leader, id, Request::Fetch(fetch), true);
     };

@@ -1,13 +1,15 @@
 //! Replication over a link on which one response takes longer than the timeouts.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_node::{NodeConfig, Outcome};
-use quorate_testkit::SlowLink;
 use quorate_testkit::local::{
-    Event, LocalCluster, Recorder, Snapshots, endpoints, run, static_voters,
+    Event, LocalCluster, Recorder, Snapshots, endpoints, run, static_voters, until,
 };
+use quorate_testkit::{RequestFilter, SlowLink};
+use quorate_wire::message::ApiKey;
 
 /// Starts a node whose snapshots have 300 KB.
 fn start(cluster: &mut LocalCluster<Recorder>, id: i32) {
@@ -109,4 +111,62 @@ fn a_batch_that_takes_longer_than_the_timeouts_arrives() {
 fn a_slow_voter_catches_up_while_the_leader_depends_on_it() {
     let carried = run(catch_up(24, 50_000, true));
     assert!(carried > 1_190_000, "{carried}");
+}
+
+/// Commits a large batch over a slow link, and stops node 3. After `disturb`, node 2 compares its
+/// log. The next write needs node 2, and must commit without another copy of that batch.
+async fn commit_after(disturb: impl AsyncFnOnce(&mut LocalCluster<Recorder>, &RequestFilter)) {
+    const BATCH_BYTES: usize = 1_000_000;
+    let cluster = LocalCluster::<Recorder>::new(3);
+    let link = SlowLink::start(cluster.port(1), 1_000_000).unwrap();
+    let filter = RequestFilter::start(link.port()).unwrap();
+    let slow_ports = [filter.port(), cluster.port(2), cluster.port(3)];
+    let mut cluster = cluster.configure(move |config| {
+        let id = config.core.node.0;
+        config.core.campaigns = id == 1;
+        config.core.shutdown_timeout = Duration::ZERO;
+        config.core.static_voters = static_voters((1..).zip(slow_ports));
+        if id == 1 {
+            config.core.endpoints = endpoints(slow_ports[0]);
+        }
+    });
+    (1..=3).for_each(|id| start(&mut cluster, id));
+    let commit = async |cluster: &LocalCluster<Recorder>, size: usize| loop {
+        let (leader, token) = cluster.leader().await;
+        let append = cluster.node(leader).handle().append(&token, vec![vec![1; size].into()]);
+        if let Outcome::Committed { .. } = append.await {
+            break;
+        }
+    };
+    cluster.settled().await;
+    commit(&cluster, BATCH_BYTES).await;
+    cluster.machine(2).wait_for_values(1).await;
+    cluster.machine(3).wait_for_values(1).await;
+    cluster.stop(3).await;
+
+    let before = link.carried();
+    disturb(&mut cluster, &filter).await;
+    commit(&cluster, 10).await;
+    let carried = link.carried() - before;
+    assert!(carried < BATCH_BYTES / 2, "the leader has sent {carried} bytes for one small write");
+}
+
+#[test]
+fn a_lost_connection_does_not_repeat_a_large_batch() {
+    static MUST_CLOSE: AtomicBool = AtomicBool::new(true);
+    run(commit_after(async |_, filter| {
+        filter.block(|frame| {
+            frame.starts_with(&ApiKey::Fetch.code().to_be_bytes())
+                && MUST_CLOSE.swap(false, Ordering::SeqCst)
+        });
+        until(|| !MUST_CLOSE.load(Ordering::SeqCst)).await;
+    }));
+}
+
+#[test]
+fn a_restart_does_not_repeat_a_large_batch() {
+    run(commit_after(async |cluster, _| {
+        cluster.stop(2).await;
+        start(cluster, 2);
+    }));
 }

@@ -139,8 +139,8 @@ fn fetch() -> impl Strategy<Value = FetchRequest> {
         (0..i64::MAX).prop_map(|offset| FetcherHighWatermark::Known(Offset(offset))),
     ];
     let numbers = (any::<i32>(), any::<i64>(), any::<i32>(), any::<i32>(), any::<i32>());
-    let fetches = (replica(), numbers, high_watermark, endpoints());
-    fetches.prop_map(|(replica, numbers, high_watermark, endpoints)| {
+    let fetches = (replica(), numbers, high_watermark, endpoints(), any::<bool>());
+    fetches.prop_map(|(replica, numbers, high_watermark, endpoints, header_only)| {
         let (epoch, offset, last, max_wait_ms, max_bytes) = numbers;
         FetchRequest {
             endpoints,
@@ -151,6 +151,7 @@ fn fetch() -> impl Strategy<Value = FetchRequest> {
             max_wait_ms,
             max_bytes,
             high_watermark,
+            header_only,
         }
     })
 }
@@ -217,6 +218,7 @@ fn any_fetch() -> Request {
         max_wait_ms: 500,
         max_bytes: 1 << 20,
         high_watermark: FetcherHighWatermark::Unknown,
+        header_only: false,
     })
 }
 

@@ -21,6 +21,7 @@ use crate::clock::{Micros, instant};
 use crate::counters::{Count, Extra};
 use crate::facts::Seen;
 use crate::machine::{Asker, listener, node_id};
+use crate::plan::Generation;
 use crate::process::{Inbound, Process, Reply};
 use crate::trace::{self, What};
 use crate::workload::Workload;
@@ -207,7 +208,7 @@ impl<W: Workload> World<'_, W> {
     ) {
         self.digest.add_bytes(&frame);
         let mark = mark_of(&frame);
-        let (request, format) = match decode_request(frame, &process.context) {
+        let (request, mut format) = match decode_request(frame, &process.context) {
             Ok(Decoded::Request(request, format)) => (request, format),
             // A leader asks a new voter for its supported versions.
             Ok(Decoded::Answer(slices)) if from.api == ApiKey::ApiVersions => {
@@ -217,6 +218,8 @@ impl<W: Workload> World<'_, W> {
             Ok(_) => return self.fail("codec", format!("n{} answers without state", node + 1)),
             Err(error) => return self.fail("codec", error.to_string()),
         };
+        // Kafka responds to a comparison with the whole batch.
+        format.header_only &= self.machines[node].generation == Generation::Newest;
         self.trace.tell(self.now, node, || What::Hears {
             from: from.node,
             text: trace::request(&request),

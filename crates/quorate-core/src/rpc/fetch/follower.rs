@@ -52,7 +52,10 @@ impl Replica {
         }
         let from = self.record_to_compare().unwrap_or_else(|| self.log.end_and_epoch());
         let mut request = self.fetch_request(from);
-        if self.comparison().is_some() {
+        if self.record_to_compare().is_some() {
+            // A comparison does not count for check-quorum, so it must be quick on a slow link. A
+            // leader that cannot send a header alone sends one batch.
+            request.header_only = true;
             request.max_bytes = 1;
         }
         // Only one Fetch is in flight, so a silent server must leave time to retry the leader.
@@ -89,6 +92,7 @@ impl Replica {
                 .high_watermark
                 .map_or(FetcherHighWatermark::Unknown, FetcherHighWatermark::Known),
             endpoints: self.unrecorded_endpoints(),
+            header_only: false,
         }
     }
 
@@ -284,7 +288,7 @@ impl Replica {
         from: NodeId,
         received: Received,
     ) -> Handled {
-        let is_empty = received.batches.is_empty() && received.rejected.is_none();
+        let is_empty = received.first_offsets().is_none() && received.rejected.is_none();
         let log_end = self.log.end();
         let mut rejected = received.rejected;
         for batch in received.batches {

@@ -167,6 +167,7 @@ fn fetches_to_who_does_not_lead() {
                     max_wait_ms: i32::MAX,
                     max_bytes: 1000,
                     high_watermark: FetcherHighWatermark::Unknown,
+                    header_only: false,
                 });
                 let answer = Asker::connect(other.port).await.ask(&request).await;
                 let Some(Ok(Response::Fetch(answer))) = answer else { panic!("{answer:?}") };

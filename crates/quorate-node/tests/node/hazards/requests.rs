@@ -46,6 +46,7 @@ pub(super) fn fetch(
         max_wait_ms: wait,
         max_bytes: bytes,
         high_watermark: FetcherHighWatermark::Unsaid,
+        header_only: false,
     })
 }
 
