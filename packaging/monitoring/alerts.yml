@@ -35,7 +35,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} have no leader"
-          description: The status page lists them, with the brokers that they wait for.
+          description: The status page lists them, with the brokers that they wait for. With an authorizer, only quorate doctor names their topics.
           runbook: docs/operating/alerts.md#quorateofflinepartitions
       - alert: QuorateUnderMinIsr
         expr: max by (job) (quorate_controller_under_min_isr_partitions and quorate_controller_active == 1) > 0

@@ -15,6 +15,7 @@ mod progress;
 mod sample;
 mod settings;
 pub(crate) mod status;
+mod topic_names;
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -89,8 +90,7 @@ impl HttpServer {
         if config.http_listener.is_none() && !needs_mbeans {
             return Ok(None);
         }
-        let fetch_timeout = config.quorum.fetch_timeout;
-        let (sampler, samples) = Sampler::new(config.node, fetch_timeout, needs_mbeans);
+        let (sampler, samples) = Sampler::new(config, needs_mbeans);
         let (viewed, views) = watch::channel(());
         let (mut listeners, mut own_address) = (Vec::new(), None);
         let mut listen = |setting: &str, endpoint: &Endpoint, router: Router| {

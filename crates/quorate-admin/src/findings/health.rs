@@ -55,7 +55,7 @@ pub(crate) fn facts(health: &ClusterHealth, has_active_broker: bool) -> Vec<Stri
     }
     if let Some(all) = health.under_replicated.as_ref().filter(|it| it.count > 0) {
         let (count, names) = (all.count, some(&all.examples, all.count));
-        facts.push(format!("online partitions that lack a copy at present: {count} ({names})"));
+        facts.push(format!("online partitions that lack a copy at present: {count}{names}"));
     }
     facts.extend(health.information.iter().cloned());
     facts.extend(health.moves.iter().flat_map(|it| &it.notes).map(|it| printable(it)));
@@ -132,7 +132,7 @@ fn fenced(ids: &[i32], login: Option<String>) -> Finding {
 fn offline(health: &ClusterHealth) -> Finding {
     let (count, all) = (health.offline_count, health.partitions);
     let mut cause =
-        format!("partitions without a leader: {count} of {all} ({})", some(&health.offline, count));
+        format!("partitions without a leader: {count} of {all}{}", some(&health.offline, count));
     let mut start = match health.awaited_brokers.as_slice() {
         [] => "Bring back all brokers that have their replicas".to_owned(),
         ids => format!("Bring back the brokers that have their data, first {}", list(ids)),
@@ -144,9 +144,10 @@ fn offline(health: &ClusterHealth) -> Finding {
              after a log directory was replaced or merged into another"
         );
         let compare = "Compare the copies of the partitions whose brokers all run";
-        start = match health.without_candidate.len() < health.offline.len() {
-            true => format!("{start}. {compare}"),
-            false => compare.to_owned(),
+        start = if health.without_candidate == health.offline {
+            compare.to_owned()
+        } else {
+            format!("{start}. {compare}")
         };
     }
     let step = format!(
@@ -161,7 +162,7 @@ fn under_min_isr(
     PartitionCount { count, examples, .. }: &PartitionCount,
 ) -> Finding {
     let cause = format!(
-        "partitions below their minimum ISR: {count} ({}); they reject acks=all writes",
+        "partitions below their minimum ISR: {count}{}; they reject acks=all writes",
         some(examples, *count)
     );
     Finding::new(FindingKind::UnderMinIsr, -1, &cause, &restore_copies(health))
@@ -172,7 +173,7 @@ fn single_copy(
     PartitionCount { count, examples, .. }: &PartitionCount,
 ) -> Finding {
     let cause = format!(
-        "partitions with only one of three or more replicas in sync: {count} ({}); one failed disk \
+        "partitions with only one of three or more replicas in sync: {count}{}; one failed disk \
          would lose their latest messages",
         some(examples, *count)
     );
@@ -194,7 +195,7 @@ fn restore_copies(health: &ClusterHealth) -> String {
 fn suspended(health: &ClusterHealth) -> Finding {
     let count = health.suspended_count;
     let cause = format!(
-        "topics whose retention a recovery has suspended: {count} ({}); they grow until the \
+        "topics whose retention a recovery has suspended: {count}{}; they grow until the \
          brokers' disks are full",
         some(&health.suspended, count)
     );
@@ -203,9 +204,13 @@ fn suspended(health: &ClusterHealth) -> Finding {
     Finding::new(FindingKind::SuspendedRetention, -1, &cause, step)
 }
 
+/// Lists examples in parentheses. A page without a login can have none.
 fn some(names: &[String], count: i32) -> String {
+    if names.is_empty() {
+        return String::new();
+    }
     let more = if usize::try_from(count).is_ok_and(|all| all > names.len()) { ", ..." } else { "" };
-    names.join(", ") + more
+    format!(" ({}{more})", names.join(", "))
 }
 
 fn list(ids: &[i32]) -> String {

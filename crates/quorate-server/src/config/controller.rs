@@ -18,6 +18,10 @@ impl Config {
         self.apply(&mut config).into_iter().next().map_or(Ok(config), Err)
     }
 
+    pub(crate) fn has_authorizer(&self) -> bool {
+        self.properties.get("authorizer.class.name").is_some_and(|class| !class.is_empty())
+    }
+
     pub(super) fn controller_problems(&self) -> Vec<Error> {
         self.apply(&mut ControllerConfig::new(self.node, "", Endpoints::new()))
     }

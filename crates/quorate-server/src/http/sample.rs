@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use quorate_admin::{Assessment, ClusterReport, Endpoint, Finding, Voters, assess, diagnose_node};
 use quorate_controller::Overview;
-use quorate_core::{ListenerName, NodeId};
+use quorate_core::ListenerName;
 use quorate_network::{Connector, ListenerSecurity};
 use quorate_node::{Handle, NodeStatistics};
 use quorate_security::tls::RevocationReport;
@@ -18,6 +18,8 @@ use super::health::{self, Health, Reason};
 use super::metrics::History;
 use super::progress::{self, Progress, Remote};
 use super::settings::{self, Surveyed};
+use super::topic_names;
+use crate::Config;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The time after which the Raft thread counts as not responding.
@@ -126,25 +128,30 @@ pub(super) struct Sampler {
     lag_history: VecDeque<Arc<LagPoint>>,
     /// The start of the history, if one is kept.
     history: Option<(Instant, History)>,
+    hides_topic_names: bool,
 }
 
 impl Sampler {
     pub(super) fn new(
-        node: NodeId,
-        fetch_timeout: Duration,
+        config: &Config,
         keeps_history: bool,
     ) -> (Sampler, watch::Receiver<Arc<Sample>>) {
         let now_ms = unix_ms(SystemTime::now());
         let (samples, receiver) = watch::channel(Arc::new(Sample {
-            node_id: node.0,
+            node_id: config.node.0,
             started_ms: now_ms,
             taken_ms: now_ms,
             not_ready: Some(health::starting()),
             ..Sample::default()
         }));
-        let health = Health::new(fetch_timeout);
-        let history = keeps_history.then(|| (Instant::now(), History::default()));
-        (Sampler { samples, health, lag_history: VecDeque::new(), history }, receiver)
+        let sampler = Sampler {
+            samples,
+            health: Health::new(config.quorum.fetch_timeout),
+            lag_history: VecDeque::new(),
+            history: keeps_history.then(|| (Instant::now(), History::default())),
+            hides_topic_names: config.has_authorizer(),
+        };
+        (sampler, receiver)
     }
 
     pub(super) async fn run(
@@ -229,7 +236,10 @@ impl Sampler {
 
     /// Starts a sample with the parts that do not need the Raft thread.
     fn sample(&self, sources: &Sources) -> Sample {
-        let (made, overview) = sources.overview.borrow().clone();
+        let (made, mut overview) = sources.overview.borrow().clone();
+        if self.hides_topic_names {
+            overview = Arc::new(topic_names::hide(&overview));
+        }
         let last = self.samples.borrow();
         // Counts of zero would be false for a controller that has no metadata.
         let has_metadata = !overview.features.is_empty() || overview.statistics.has_failed;

@@ -14,9 +14,14 @@ const AGENT: &str = "-javaagent:/none/jmx_prometheus_javaagent.jar";
 const RULES: &str = "rules: [{pattern: 'name=ActiveControllerCount', name: active}]\nusername: a";
 
 pub(crate) fn scrape(port: u16) -> String {
+    get(port, "/metrics")
+}
+
+/// Returns the response with its headers, which is empty if the port is closed.
+pub(crate) fn get(port: u16, path: &str) -> String {
     let mut response = String::new();
     if let Ok(mut stream) = TcpStream::connect(("127.0.0.1", port)) {
-        let _ = stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n");
+        let _ = stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes());
         let _ = stream.read_to_string(&mut response);
     }
     response

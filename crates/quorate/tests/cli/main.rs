@@ -37,6 +37,7 @@ mod signals;
 mod snapshot;
 mod start_scripts;
 mod support;
+mod topic_names;
 mod two_histories;
 mod voter_list;
 mod voters;
