@@ -7,6 +7,7 @@ use quorate_wire::metadata::MetadataRecord;
 
 use crate::configs::values::parse_bool;
 use crate::configs::{flags, is_public};
+use crate::secrets::is_secret;
 use crate::turn::Turn;
 
 /// The origin of a request.
@@ -58,8 +59,7 @@ pub(crate) fn log_config(
 ) {
     const GROUP_RESOURCE: i8 = 32;
     let change = if new.is_some() { "setting" } else { "deleting" };
-    let is_url_with_login = |value: &str| value.contains("://") && value.contains(['@', '?']);
-    let value = new.filter(|value| is_public(kind, key) && !is_url_with_login(value)).map(name);
+    let value = new.filter(|value| is_public(kind, key) && !is_secret(key, value)).map(name);
     let (resource, key, value) = (&*name(resource), &*name(key), value.as_deref());
     match kind {
         BROKER_RESOURCE => audit!(turn, broker = resource, key, value, "{change} a broker config"),

@@ -46,6 +46,8 @@ mod quotas;
 mod records;
 mod request;
 mod scram;
+#[doc(hidden)]
+pub mod secrets;
 mod tokens;
 mod topics;
 mod turn;

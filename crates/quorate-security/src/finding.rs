@@ -22,7 +22,7 @@ pub enum Impact {
     Warning,
     /// Connections can fail that work with Java.
     Failure,
-    /// Until it restarts with other settings, the node admits or trusts more than Java does.
+    /// With these settings, the node admits or trusts more than Java does.
     Weakness,
 }
 

@@ -198,10 +198,12 @@ impl Config {
         config.with_voter_pool()
     }
 
-    /// Rejects a configuration that Quorate can format but cannot run. The key stores and
-    /// SASL settings are checked by [`Config::check`] and at startup.
+    /// Rejects a configuration that Quorate can format but cannot run, and a JVM option of this
+    /// process without which the node would admit more than Java does. The key stores and SASL
+    /// settings are checked by [`Config::check`] and at startup.
     pub fn check_can_run(&self) -> Result<(), Error> {
-        self.problems().into_iter().next().map_or(Ok(()), Err)
+        self.problems().into_iter().next().map_or(Ok(()), Err)?;
+        self.check_jvm_options()
     }
 
     /// Makes the server sample Kafka's metrics, even if no listener serves them.

@@ -50,7 +50,7 @@ pub use quorate_controller::Statistics;
 #[doc(hidden)]
 pub use quorate_controller::{
     Condition, OutdatedConfig, Permission, balance, describe_metadata, format_registered,
-    has_only_kafka_3, is_replica_lost, outdated_configs, units,
+    has_only_kafka_3, is_replica_lost, outdated_configs, secrets, units,
 };
 pub use quorate_network::Connector;
 pub use server::Server;

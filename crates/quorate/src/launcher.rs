@@ -88,7 +88,6 @@ fn run_controller(
     context: run::Context,
 ) -> Result<(), Failure> {
     let mut config = args.load()?;
-    config.check_jvm_options()?;
     for change in config.process_changes() {
         info!("{}; {}", change.message, change.remedy);
     }

@@ -36,6 +36,7 @@ fn server(listener: &str) -> ServerSasl {
             format!("{PACKAGE}.oauthbearer.OAuthBearerValidatorCallbackHandler"),
         ),
         ("listener.name.signed.sasl.oauthbearer.jwks.endpoint.url", jwks.to_owned()),
+        ("sasl.oauthbearer.allow.unverified.issuer", "true".to_owned()),
     ]);
     ServerSasl::new(&settings, listener, Arc::new(Everyone)).expect("valid settings")
 }

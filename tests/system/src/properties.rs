@@ -8,6 +8,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use quorate_server::keys;
+use quorate_server::secrets::is_secret_key;
 use quorate_storage::properties;
 use quorate_testkit::Release;
 use quorate_testkit::kafka::VERSIONS;
@@ -87,7 +88,7 @@ fn run(options: &Options, dir: &Path) -> Result<String> {
     for (key, kind) in output.lines().filter_map(|line| line.strip_prefix("key ")?.split_once(' '))
     {
         ensure!(keys::is_known(key), "{key} is not in keys.txt");
-        ensure!(kind != "PASSWORD" || keys::is_secret(key), "{key} is not treated as a secret");
+        ensure!(kind != "PASSWORD" || is_secret_key(key), "{key} is not treated as a secret");
         names.insert(key);
     }
     ensure!(names.contains("node.id"), "Java did not list Kafka's keys");

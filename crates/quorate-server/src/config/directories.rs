@@ -120,6 +120,11 @@ pub(super) fn select(
 }
 
 impl Config {
+    /// Returns whether a setting names the metadata log directory, which otherwise is the default.
+    pub fn names_metadata_directory(&self) -> bool {
+        KEYS.iter().any(|key| self.properties.get(key).is_some())
+    }
+
     /// Rejects a metadata log in a configured directory other than the metadata log directory.
     pub fn check_log_location(&self, disk: &impl FileSystem) -> Result<(), Error> {
         let has_log = |dir: &&PathBuf| disk.list(&dir.join(LOG_DIR)).is_ok();

@@ -1,4 +1,4 @@
-//! The JVM options that Quorate does not apply, for the checks, the startup log and the launcher.
+//! The JVM options that Quorate does not apply, for the checks, the start and its log.
 //!
 //! Options are classified by prefix, so an unknown member of a security family is named too. No
 //! text has a value, because options can hold passwords.
@@ -142,27 +142,49 @@ impl Dropped {
         self.impact != Warning
     }
 
+    /// No way of starting admits more peers than Java would. The other options stop only the
+    /// launcher, because a shell's variables can be meant for other programs.
+    fn stops_node(&self) -> bool {
+        self.impact == Weakness || (self.stops_launcher() && JvmOptions::are_from_command_line())
+    }
+
+    fn cause(&self) -> String {
+        format!("{} is not applied: {}", self.name, self.consequence)
+    }
+
     fn finding(&self) -> Finding {
-        let Dropped { name, impact, consequence } = self;
-        let step = format!(". Remove it, or accept this by naming it in {IGNORE_VARIABLE}");
-        let step = if self.stops_launcher() { step.as_str() } else { "" };
-        Finding::new(*impact, format!("{name} is not applied: {consequence}{step}"))
+        let mut text = self.cause();
+        if self.stops_launcher() {
+            text += &format!(". Remove it, or accept this by naming it in {IGNORE_VARIABLE}");
+        }
+        Finding::new(self.impact, text)
+    }
+
+    fn error(&self) -> Error {
+        Error::config(self.cause())
+            .next(format!("remove it, or accept this by naming it in {IGNORE_VARIABLE}"))
     }
 }
 
 impl Config {
-    /// Fails if this process has a JVM option that the launcher cannot do without.
-    #[doc(hidden)]
-    pub fn check_jvm_options(&self) -> Result<(), Error> {
-        let mut refused = self.dropped_options().into_iter().filter(Dropped::stops_launcher);
+    /// Fails if a JVM option of this process prevents the start. The error names all of them.
+    pub(super) fn check_jvm_options(&self) -> Result<(), Error> {
+        let mut refused = self.dropped_options().into_iter().filter(Dropped::stops_node);
         let Some(first) = refused.next() else { return Ok(()) };
-        let error = Error::config(first.finding().text);
-        Err(refused.fold(error, |error, option| error.next(option.finding().text)))
+        Err(refused.fold(first.error(), |error, option| error.next(option.finding().text)))
     }
 
+    /// Returns one error for each JVM option that prevents the start.
+    pub(super) fn jvm_problems(&self) -> Vec<Error> {
+        let refused = self.dropped_options().into_iter().filter(Dropped::stops_node);
+        refused.map(|option| option.error()).collect()
+    }
+
+    /// Lists the other options that are not applied.
     pub(super) fn jvm_findings(&self) -> Vec<Finding> {
         let bridge = bridge_jar().err().map(|reason| Finding::new(Warning, reason));
-        self.dropped_options().iter().map(Dropped::finding).chain(bridge).collect()
+        let tolerated = self.dropped_options().into_iter().filter(|option| !option.stops_node());
+        tolerated.map(|option| option.finding()).chain(bridge).collect()
     }
 
     fn dropped_options(&self) -> Vec<Dropped> {

@@ -85,24 +85,6 @@ pub fn is_known(key: &str) -> bool {
     find(key).is_some()
 }
 
-/// Returns whether the key's value must not be printed.
-///
-/// This covers Kafka's keys of type `password` under any prefix, and similar names.
-pub fn is_secret(key: &str) -> bool {
-    const WORDS: [&str; 8] = [
-        "password",
-        "passphrase",
-        "secret",
-        "jaas",
-        "keystore.key",
-        "master.key",
-        "certificate",
-        "credential",
-    ];
-    let key = key.to_ascii_lowercase();
-    WORDS.iter().any(|word| key.contains(word))
-}
-
 /// Returns whether the key has an effect only on a listener with TLS or SASL.
 pub(super) fn is_security(key: &str) -> bool {
     const STARTS: [&str; 5] =

@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use quorate_controller::units;
+use quorate_controller::{secrets, units};
 use quorate_storage::properties;
 
 use super::providers::Providers;
@@ -216,12 +216,9 @@ impl Properties {
         self.looks_secret(key) || self.values.get(key).is_some_and(|value| value.is_from_secret)
     }
 
-    /// Returns whether a value is secret, is a URL with credentials, or has absorbed a line with a
-    /// secret because of a stray backslash.
+    /// Returns whether a value is secret wherever it comes from.
     pub(super) fn looks_secret(&self, key: &str) -> bool {
-        let absorbed = self.get(key).and_then(|value| value.rsplit_once('='));
-        let has_user = key.ends_with(".url") && self.get(key).is_some_and(|url| url.contains('@'));
-        keys::is_secret(key) || has_user || absorbed.is_some_and(|(keys, _)| keys::is_secret(keys))
+        secrets::is_secret(key, self.get(key).unwrap_or(""))
     }
 
     /// Creates an error about the file.

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use quorate_controller::secrets::is_secret;
 use quorate_security::Secret;
 use quorate_storage::properties;
 use regex::Regex;
@@ -16,8 +17,11 @@ use self::kubernetes::{Kind, Objects};
 use super::properties::{Properties, Value, read_limited, split, trim};
 use super::{INT_MAX, keys};
 use crate::Error;
-use crate::text::abbreviate;
+use crate::text::{HIDDEN, abbreviate};
 
+/// The ends of a provider's keys whose values are printed, whatever the provider's name is.
+pub(super) const QUOTED_SETTINGS: [&str; 3] =
+    [".class", ".param.allowed.paths", ".param.allowlist.pattern"];
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 /// The limit on the bytes that all variables read together.
 const MAX_TOTAL_BYTES: usize = 16 << 20;
@@ -108,7 +112,7 @@ impl Providers {
                 }
                 Some(Err(reason)) => Err(abbreviate(reason).into_owned()),
                 // This may be a literal password, so the message does not quote it.
-                None if keys::is_secret(key) => {
+                None if is_secret(key, &value.text) => {
                     Err("the value names a provider that is not in config.providers".to_owned())
                 }
                 None => Err(format!(
@@ -206,6 +210,14 @@ fn configured(values: &BTreeMap<String, Value>) -> BTreeMap<String, Result<Provi
                     "{prefix}.class={class} is not supported: Quorate cannot load Java classes"
                 )),
             },
+        };
+        // A reason quotes the provider's settings.
+        let has_secret = QUOTED_SETTINGS.iter().any(|setting| {
+            raw(&format!("{prefix}{setting}")).is_some_and(|value| is_secret(setting, value))
+        });
+        let provider = match provider {
+            Err(_) if has_secret => Err(format!("a setting of {prefix} is invalid: {HIDDEN}")),
+            provider => provider,
         };
         providers.insert(name.to_owned(), provider);
     }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use quorate_controller::secrets::is_secret;
 use quorate_controller::units::Unit;
 use quorate_core::ListenerName;
 use quorate_security::JvmOptions;
@@ -9,6 +10,7 @@ use quorate_security::JvmOptions;
 use super::keys::{self, Support};
 use super::listeners::Listeners;
 use super::properties::{BOM, BOM_ADVICE, Properties, Value};
+use super::providers::QUOTED_SETTINGS;
 use super::{directories, exporters, pool};
 use crate::text::{HIDDEN, escape};
 use crate::{Config, Error};
@@ -49,6 +51,7 @@ impl Config {
             let error = match Config::new(&properties) {
                 Ok(mut config) => {
                     errors.extend(config.problems());
+                    errors.extend(config.jvm_problems());
                     // The stores would report an unresolved variable or an invalid value again.
                     if errors
                         .iter()
@@ -129,9 +132,9 @@ impl Config {
         let properties = &self.properties;
         for (key, value) in properties.values.iter().filter(|(k, v)| is_printable(k, v)) {
             let is_provider = key.starts_with("config.providers.")
-                && [".class", ".allowed.paths", ".allowlist.pattern"]
+                && QUOTED_SETTINGS
                     .iter()
-                    .any(|s| key.ends_with(s));
+                    .any(|setting| key.ends_with(setting) && !is_secret(setting, &value.text));
             if !is_provider && (properties.is_secret(key) || !keys::is_known(key)) {
                 set(key, HIDDEN, &origin(value));
             } else {

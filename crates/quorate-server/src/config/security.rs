@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use quorate_controller::CredentialView;
+use quorate_controller::secrets::is_secret_key;
 use quorate_core::{ListenerName, NodeId};
 use quorate_network::sasl::{
     self, CredentialSource, DelegationToken, ScramCredential, ScramMechanism,
@@ -120,7 +121,7 @@ impl Properties {
     pub(super) fn security_error(&self, error: &SecurityError) -> Error {
         let (subject, cause, next_step) = error.parts();
         // The cause can quote a value whose key does not look secret.
-        if self.is_secret(subject) && !self.looks_secret(subject) {
+        if self.is_secret(subject) && !is_secret_key(subject) {
             return self.bad(subject, cause).next(next_step);
         }
         self.failure(format!("{subject}: {cause}")).next(next_step)

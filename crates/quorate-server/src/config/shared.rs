@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_controller::secrets::is_secret_key;
 use quorate_controller::{ControllerConfig, units};
 use quorate_core::ListenerName;
 use quorate_wire::message::{DescribedSetting, SharedSettings};
@@ -58,7 +59,7 @@ impl Config {
             let mut setting = DescribedSetting::default();
             setting.fingerprint = hash([cluster_id, key, &value]);
             let is_plain = value.parse::<i64>().is_ok() || value.parse::<bool>().is_ok();
-            if keys::is_secret(key) {
+            if is_secret_key(key) {
                 // Enough to notice a mistake, and too little to confirm a guess.
                 setting.fingerprint &= 0xffff;
             } else if is_plain && !synonyms(key).iter().any(|it| self.properties.is_secret(it)) {
@@ -144,7 +145,7 @@ fn normalize(key: &str, text: &str) -> String {
     let text = &*units::bare(key, trim(text));
     let sorted = |items: Vec<&str>| Vec::from_iter(BTreeSet::from_iter(items)).join("\n");
     match key {
-        _ if keys::is_secret(key) => text.to_owned(),
+        _ if is_secret_key(key) => text.to_owned(),
         "super.users" => sorted(text.split(';').map(trim).filter(|it| !it.is_empty()).collect()),
         // The order matters here, and so does a space inside a rule.
         _ if key.ends_with(".rules") || key.ends_with(".assignors") => {

@@ -78,8 +78,8 @@ impl Source {
 pub(crate) enum Command {
     /// Validates a configuration, and prints each effective value with its origin.
     #[command(after_help = "\
-Secrets and the values of unknown keys are shown as [hidden]. The directories do not
-have to exist; `quorate info` checks them.
+Secrets, URLs with a login or a query, and the values of unknown keys are shown as
+[hidden]. The directories do not have to exist; `quorate info` checks them.
 
 Example:
   quorate config check controller.properties --override node.id=2

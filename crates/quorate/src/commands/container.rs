@@ -24,6 +24,7 @@ const MAX_MOUNTED_BYTES: u64 = 2 << 20;
 #[command(after_help = "\
 KAFKA_* variables override the mounted file, as in the apache/kafka image:
 KAFKA_NODE_ID sets node.id. In a name, _ is a dot, __ an underscore and ___ a dash.
+Set KAFKA_LOG_DIRS to a volume's path. A directory that no setting names is not formatted.
 
 An empty volume joins the existing cluster CLUSTER_ID: as an observer, or under
 repair if controller.quorum.voters is set. Only QUORATE_NEW_CLUSTER creates a
@@ -74,12 +75,6 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     }
     crate::kerberos::restart_with(config.kerberos_environment());
     config.check_can_run()?;
-    if config.metadata_dir == Path::new("/tmp/kafka-logs") {
-        note(
-            "warning: the metadata log is in /tmp/kafka-logs. Unless a volume is mounted there, it \
-             is lost with the container; see KAFKA_LOG_DIRS.",
-        );
-    }
     let found = directories::survey(&RealFs, &config.directories);
     if let Some(cluster) = non_empty(&args.cluster_id) {
         directories::check_identity(&found, cluster, config.node)?;
@@ -95,11 +90,25 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
              an empty volume could create a second cluster while the other controllers are down.",
         );
     }
+    if config.metadata_dir == Path::new("/tmp/kafka-logs") {
+        note(
+            "warning: the metadata log is in /tmp/kafka-logs. Unless a volume is mounted there, it \
+             is lost with the container; see KAFKA_LOG_DIRS.",
+        );
+    }
     run::run(&run_args)
 }
 
 /// Chooses how to format an empty volume.
 fn format_flags(args: &Args, config: &Config) -> Result<Vec<String>, Failure> {
+    if !config.names_metadata_directory() {
+        let dir = config.metadata_dir.display();
+        return Err(Failure::new(format!(
+            "KAFKA_LOG_DIRS is not set, and a log in the default directory {dir} would be lost \
+             with the container"
+        ))
+        .next("mount a volume at /var/lib/kafka/data, and set KAFKA_LOG_DIRS to that path"));
+    }
     let cluster = non_empty(&args.cluster_id).ok_or_else(|| {
         let dir = config.metadata_dir.display();
         Failure::new(format!("{dir} is not formatted, and CLUSTER_ID is not set"))

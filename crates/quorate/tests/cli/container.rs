@@ -2,11 +2,12 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
 use std::process::Command;
 
 use quorate_testkit::{End, Process, ProcessCluster, run};
 
-use crate::support::{BINARY, TIMEOUT, quorate, text, three_controllers};
+use crate::support::{BINARY, TIMEOUT, quorate, refusal, text, three_controllers};
 
 /// Builds the entry point's command, with the node's whole configuration in variables.
 pub(crate) fn entry_point(cluster: &ProcessCluster, id: i32, new_cluster: &str) -> Command {
@@ -167,10 +168,48 @@ fn wrong_settings_leave_the_volume_empty() {
         ("QUORATE_NEW_CLUSTER", "true", "true"),
         ("QUORATE_LAYOUT", "3.9", "3.9"),
         ("KAFKA_NODE_ID", "one", "node.id"),
+        ("KAFKA_OPTS", "-Djava.security.manager", "-Djava.security.manager is not applied"),
     ] {
         let output = run(entry_point(&cluster, 1, "standalone").env(name, value), TIMEOUT).unwrap();
         assert_eq!(output.status.code(), Some(1), "{output:?}");
         assert!(text(&output.stderr).contains(error), "{output:?}");
         assert!(!cluster.node(1).unwrap().data().exists());
     }
+}
+
+/// Builds the entry point's command without KAFKA_LOG_DIRS, in a namespace whose `/tmp` is `tmp`.
+fn with_private_tmp(cluster: &ProcessCluster, tmp: &Path) -> Command {
+    // The binary is opened first, because it can be below /tmp.
+    let script = r#"exec 3<"$0" && mount --bind "$1" /tmp &&
+        exec /proc/self/fd/3 container --mounted-config /tmp/absent --final-config /tmp/final"#;
+    let mut command = Command::new("unshare");
+    command.args(["--map-root-user", "--mount", "sh", "-c", script, BINARY]).arg(tmp);
+    command.env_clear().env("PATH", std::env::var_os("PATH").unwrap());
+    for (name, value) in entry_point(cluster, 1, "standalone").get_envs() {
+        command.env(name, value.unwrap());
+    }
+    command.env_remove("KAFKA_LOG_DIRS");
+    command
+}
+
+#[test]
+#[ignore = "needs user namespaces; the gate runs it"]
+fn the_default_directory_is_formatted_only_if_a_setting_names_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let tmp = tempfile::tempdir().unwrap();
+    let mut cluster = three_controllers(&dir).unformatted().unwrap();
+    let error = refusal(&run(&mut with_private_tmp(&cluster, tmp.path()), TIMEOUT).unwrap());
+    assert!(error.contains("KAFKA_LOG_DIRS is not set"), "{error}");
+    assert!(!tmp.path().join("kafka-logs").exists());
+
+    // The second start finds the directory formatted, and needs no setting.
+    for (epoch, setting) in [(0, Some(("KAFKA_LOG_DIR", "/tmp/kafka-logs"))), (1, None)] {
+        let mut command = with_private_tmp(&cluster, tmp.path());
+        command.envs(setting);
+        let node = cluster.node_mut(1).unwrap();
+        node.start_with(|name, _, log| Process::start(name, &mut command, log)).unwrap();
+        cluster.wait_for_leader(epoch).unwrap();
+        cluster.end(1, End::Terminate).unwrap();
+    }
+    assert!(tmp.path().join("kafka-logs/__cluster_metadata-0").is_dir());
 }

@@ -185,6 +185,32 @@ fn secrets_control_characters_and_open_transactions_are_not_shown() {
 }
 
 #[test]
+fn a_url_with_a_login_or_a_query_is_hidden_in_the_metadata_and_in_both_dumps() {
+    const KEY: &str = "sasl.oauthbearer.jwks.endpoint.url";
+    let records = [
+        broker_config(KEY, "https://user:SECRET@idp.example/jwks"),
+        broker_config(&format!("listener.name.a.{KEY}"), "https://idp.example/jwks?token=SECRET"),
+        broker_config("sasl.oauthbearer.token.endpoint.url", "https://idp.example/public"),
+    ];
+    let tree = Tree::new("run-full");
+    tree.append(&records);
+    let snapshot = tree.path("00000000000000000003-0000000001.checkpoint");
+    let values: Vec<_> = records.iter().map(|record| record.encode(0).unwrap()).collect();
+    fs::write(&snapshot, encode_data(0, 1, 0, &values)).unwrap();
+    let dump = |args: &[&str]| text(&quorate(args).stdout);
+    for output in [
+        show(&["-d", &tree.path("n1")]),
+        show(&["--json", "-d", &tree.path("n1")]),
+        dump(&["log", "dump", &tree.path(SEGMENT)]),
+        dump(&["snapshot", "dump", &snapshot]),
+    ] {
+        assert!(output.contains("idp.example/public") && !output.contains("SECRET"), "{output}");
+    }
+    let shown = dump(&["snapshot", "dump", "--show-secrets", &snapshot]);
+    assert_eq!(shown.matches("SECRET").count(), 2, "{shown}");
+}
+
+#[test]
 fn unusable_sources_are_errors_and_new_directories_are_not() {
     let (damaged, gap) = (Tree::new("damaged-first-segment"), Tree::new("run-killed"));
     fs::remove_file(gap.path("n1/__cluster_metadata-0/00000000000000000098.log")).unwrap();

@@ -11,6 +11,7 @@ use crate::sasl::{LoginError, read_text};
 use crate::{Secret, SecurityError};
 
 const DAY_MS: u64 = 86_400_000;
+const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
 
 pub(super) enum Endpoint {
     File(PathBuf),
@@ -25,9 +26,14 @@ impl Endpoint {
         let (scheme, rest) = url.split_once(':').unwrap_or_default();
         let host = rest.strip_prefix("//").and_then(|rest| rest.split('/').next());
         if host.is_some_and(|host| host.contains('@')) {
-            return Err(config.settings.error(key, "the URL has a user name", "remove it"));
+            let next_step = "remove the user name and the password from the URL";
+            return Err(config.settings.error(key, "the URL has a user name", next_step));
         }
-        config.jvm.check_allowed("org.apache.kafka.sasl.oauthbearer.allowed.urls", url)?;
+        // The list's own error quotes the URL, whose query can hold a secret.
+        if config.jvm.check_allowed(ALLOWED_URLS, url).is_err() {
+            let next_step = format!("add the URL to -D{ALLOWED_URLS} in KAFKA_OPTS");
+            return Err(config.settings.error(key, "the URL is not allowed", next_step));
+        }
         match scheme.to_ascii_lowercase().as_str() {
             "file" => Ok(Self::File(rest.strip_prefix("//").unwrap_or(rest).into())),
             "http" | "https" => Ok(Self::Http(Http::new(config, key, url)?)),

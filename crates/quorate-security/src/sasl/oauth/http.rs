@@ -22,7 +22,8 @@ impl Http {
     /// `url` is the value of `key`.
     pub(super) fn new(config: &Config, key: &str, url: &str) -> Result<Self, SecurityError> {
         let uri = url.parse::<Uri>().ok().filter(|uri| uri.host().is_some());
-        let uri = uri.ok_or_else(|| config.settings.error(key, "malformed URL", "correct it"))?;
+        let uri =
+            uri.ok_or_else(|| config.settings.error(key, "malformed URL", "correct the URL"))?;
         let tls = match uri.scheme_str() {
             Some("https") => {
                 let tls = ClientTls::new(&tls_settings(config)?)?;

@@ -15,6 +15,7 @@ const VALIDATOR: (&str, &str) = (
     ".sasl.server.callback.handler.class",
     "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler",
 );
+const ANY_ISSUER: (&str, &str) = ("sasl.oauthbearer.allow.unverified.issuer", "true");
 const LOGIN: (&str, &str) =
     (LOGIN_HANDLER, "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler");
 const HOUR: Duration = Duration::from_secs(3600);
@@ -107,7 +108,8 @@ fn a_p521_key_verifies_es512() {
         json!({"keys": [{"kty": "EC", "crv": "P-521", "x": jwt::encode(x), "y": jwt::encode(y)}]});
     let dir = tempfile::tempdir().expect("a directory");
     let url = file_url(&dir, "jwks", &set.to_string());
-    let server = server("OAUTHBEARER", &[VALIDATOR, (validator::JWKS_URL, &url)], "").expect("ok");
+    let server = server("OAUTHBEARER", &[VALIDATOR, ANY_ISSUER, (validator::JWKS_URL, &url)], "")
+        .expect("ok");
     let claims = json!({"sub": "a", "iat": 1, "exp": 1e12});
     let input = jwt::signing_input(&json!({"alg": "ES512"}), &claims);
     for (signed, is_valid) in [(input.as_bytes(), true), (b"other", false)] {
@@ -122,7 +124,8 @@ fn rsa_keys_verify_rsa_signatures_only() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../testdata/sasl/rsa-tokens.json");
     let data: Value = serde_json::from_slice(&std::fs::read(path).expect("read")).expect("JSON");
     let url = format!("file://{path}");
-    let server = server("OAUTHBEARER", &[VALIDATOR, (validator::JWKS_URL, &url)], "").expect("ok");
+    let server = server("OAUTHBEARER", &[VALIDATOR, ANY_ISSUER, (validator::JWKS_URL, &url)], "")
+        .expect("ok");
     for token in data["signed by openssl"].as_array().expect("a list") {
         assert_eq!(present(&server, token.as_str().expect("text")).as_deref(), Ok("alice"));
     }
@@ -154,8 +157,9 @@ fn unsigned_tokens_work_only_where_no_validation_is_configured() {
 #[test]
 fn a_list_of_allowed_urls_is_enforced() {
     let options = "-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls=file:/a,file:/b";
-    let result = server("OAUTHBEARER", &[VALIDATOR, (validator::JWKS_URL, "file:/c")], options);
-    assert!(result.expect_err("refused").to_string().contains("file:/c is not in the list"));
+    let result =
+        server("OAUTHBEARER", &[VALIDATOR, ANY_ISSUER, (validator::JWKS_URL, "file:/c")], options);
+    assert!(result.expect_err("refused").to_string().contains("the URL is not allowed"));
 }
 
 #[cfg(feature = "http")]

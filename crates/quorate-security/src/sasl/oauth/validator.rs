@@ -16,6 +16,9 @@ pub(super) const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 pub(super) const VALIDATOR_CLASS: &str = "sasl.oauthbearer.jwt.validator.class";
 const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
 const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
+const ANY_AUDIENCE: &str = "sasl.oauthbearer.allow.unverified.audience";
+const ANY_ISSUER: &str = "sasl.oauthbearer.allow.unverified.issuer";
+const UNVERIFIED: &str = "not set, so tokens meant for another service may be accepted";
 
 /// Unauthenticated peers can cause this wait, so it is short.
 const WAIT_FOR_KEYS: Duration = Duration::from_secs(3);
@@ -34,14 +37,12 @@ struct Validator {
 pub(super) fn validator(config: &Config) -> Result<Validate, SecurityError> {
     let classes = ["oauthbearer.DefaultJwtValidator", "oauthbearer.BrokerJwtValidator"];
     config.class(VALIDATOR_CLASS, &classes)?;
-    let audiences = config.settings.list(AUDIENCE).unwrap_or_default();
-    let any_audience = unverified(config, AUDIENCE, "audience", !audiences.is_empty())?;
-    let issuer = config.text(ISSUER).map(str::to_owned);
-    unverified(config, ISSUER, "issuer", issuer.is_some())?;
+    let audiences = expected_audiences(config)?;
+    let issuer = expected_issuer(config)?;
     let claim = |key, default: &str| config.text(key).unwrap_or(default).to_owned();
     let validator = Validator {
         keys: keys(config)?,
-        audiences: (!any_audience).then(|| audiences.into_iter().map(str::to_owned).collect()),
+        audiences,
         issuer,
         skew: config.number("sasl.oauthbearer.clock.skew.seconds", 30, 0..=i32::MAX)?.into(),
         subject_claim: claim("sasl.oauthbearer.sub.claim.name", "sub"),
@@ -56,27 +57,51 @@ pub(super) fn validator(config: &Config) -> Result<Validate, SecurityError> {
     }))
 }
 
-/// Whether the operator has turned off the check of `claim`, whose expected value is `key`.
+/// Returns the issuer that a token must have, or `None` if the operator accepts any.
 ///
-/// Kafka 4.4 requires one of the two settings. Earlier versions do not, and neither does Quorate.
-fn unverified(config: &Config, key: &str, claim: &str, set: bool) -> Result<bool, SecurityError> {
-    let switch = format!("sasl.oauthbearer.allow.unverified.{claim}");
-    match config.flag(&switch)? {
-        _ if set => Ok(false),
-        Some(false) => Err(config.settings.error(key, "not set", format!("set it, or {switch}"))),
+/// One key set can sign for several issuers, such as the tenants of an identity provider.
+fn expected_issuer(config: &Config) -> Result<Option<String>, SecurityError> {
+    let accepts_any = config.flag(ANY_ISSUER)? == Some(true);
+    if let Some(issuer) = config.text(ISSUER) {
+        return Ok(Some(issuer.to_owned()));
+    }
+    if !accepts_any {
+        let cause = "not set, so the issuer of a token cannot be verified";
+        let next_step = format!(
+            "set it to the claim `iss` of your tokens, or set {ANY_ISSUER}=true to accept any issuer"
+        );
+        return Err(config.settings.error(ISSUER, cause, next_step));
+    }
+    config.warn(ISSUER, UNVERIFIED);
+    Ok(None)
+}
+
+/// Returns the audiences of which a token needs one, or `None` if the operator accepts any.
+///
+/// Differs from Kafka: 4.4 requires one of the two settings. Earlier versions accept only tokens
+/// without an audience here, so an expected audience would reject all tokens of such a cluster.
+fn expected_audiences(config: &Config) -> Result<Option<Vec<String>>, SecurityError> {
+    let accepts_any = config.flag(ANY_AUDIENCE)?;
+    let audiences = config.settings.list(AUDIENCE).unwrap_or_default();
+    if !audiences.is_empty() {
+        return Ok(Some(audiences.into_iter().map(str::to_owned).collect()));
+    }
+    match accepts_any {
+        Some(false) => {
+            Err(config.settings.error(AUDIENCE, "not set", format!("set it, or {ANY_AUDIENCE}")))
+        }
         Some(true) => {
-            config.warn(key, "not set, so tokens meant for another service may be accepted");
-            Ok(true)
+            config.warn(AUDIENCE, UNVERIFIED);
+            Ok(None)
         }
         None => {
-            let accepted = if key == ISSUER { "of any issuer" } else { "without an audience" };
-            let (line, value) = (config.settings.full_key(key), claim.to_uppercase());
+            let key = config.settings.full_key(AUDIENCE);
             let text = format!(
-                "{line}: not set, so tokens {accepted} are accepted; add the line {line}={value}, \
-                 or {switch}=true to accept any {claim}"
+                "{key}: not set, so tokens without an audience are accepted; add the line \
+                 {key}=AUDIENCE, or {ANY_AUDIENCE}=true to accept any audience"
             );
             config.report(Finding::new(Impact::Weakness, text));
-            Ok(false)
+            Ok(Some(Vec::new()))
         }
     }
 }

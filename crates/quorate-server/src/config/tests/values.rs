@@ -127,9 +127,17 @@ fn the_configuration_of_kafkas_test_harness_runs() {
 
 #[test]
 fn a_url_with_credentials_is_hidden() {
-    for (url, is_shown) in [("https://localhost", true), ("https://a:b@localhost", false)] {
-        let config = with(&format!("sasl.oauthbearer.token.endpoint.url={url}")).unwrap();
-        assert_eq!(config.settings().iter().any(|setting| setting.value == url), is_shown);
+    for (key, value, is_shown) in [
+        ("sasl.oauthbearer.token.endpoint.url", "https://localhost", true),
+        ("sasl.oauthbearer.token.endpoint.url", "https://a:b@localhost", false),
+        ("sasl.oauthbearer.token.endpoint.url", "a:b@localhost", false),
+        ("sasl.oauthbearer.token.endpoint.url", "https://localhost?a=b", false),
+        ("sasl.oauthbearer.expected.issuer", "https://a:b@localhost", false),
+        ("controller.quorum.voters", "1@CONTROLLER://localhost:9093", true),
+    ] {
+        let config = with(&format!("{key}={value}")).unwrap();
+        let settings = config.settings();
+        assert_eq!(settings.iter().any(|setting| setting.value == value), is_shown, "{value}");
     }
 }
 

@@ -13,6 +13,8 @@ use super::{Pairs, lines};
 use crate::support::{BINARY, Home, LEADER, TIMEOUT, quorate, refusal, success, text};
 
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
+const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
+const ANY_ISSUER: &str = "sasl.oauthbearer.allow.unverified.issuer";
 
 type Variables<'a> = &'a [(&'a str, &'a str)];
 
@@ -52,6 +54,113 @@ fn start(home: &mut Home, variables: Variables<'_>) {
     home.wait_for(LEADER);
 }
 
+/// Asserts that the start and both checks refuse a node for this reason. Returns all their output.
+#[track_caller]
+fn assert_refused(home: &Home, variables: Variables<'_>, reason: &str) -> String {
+    let mut printed = String::new();
+    for command in ["config", "migrate"] {
+        let (output, report) = check(home, command, variables);
+        let problems = messages(&report["problems"]);
+        let count = problems.iter().filter(|problem| problem.contains(reason)).count();
+        assert!(output.status.code() == Some(1) && count == 1, "{command}: {report:#}");
+        assert!(!report["warnings"].to_string().contains(reason), "{command}: {report:#}");
+        printed += &report.to_string();
+    }
+    let output = run(home.node.command().envs(variables.iter().copied()), TIMEOUT).unwrap();
+    let error = refusal(&output);
+    assert!(error.contains(reason), "{error}");
+    printed + &error
+}
+
+#[test]
+fn a_listener_that_verifies_tokens_needs_an_issuer_but_no_audience() {
+    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca").unwrap());
+    let stores = authority.settings(dir.path(), "node").unwrap();
+    let provider = IdentityProvider::start(None, TIMEOUT).unwrap();
+    let url = provider.url("/jwks");
+    for refused in [
+        String::new(),
+        format!("{ISSUER}="),
+        format!("{ANY_ISSUER}=false"),
+        format!("listener.name.controller.{ISSUER}=a"),
+        "sasl.oauthbearer.allow.unverified.audience=true".to_owned(),
+    ] {
+        let home = secured(&stores, &url, &refused);
+        let printed = assert_refused(&home, &[], "expected.issuer: not set");
+        assert!(printed.contains(&format!("{ANY_ISSUER}=true")), "{printed}");
+    }
+    for accepted in [
+        format!("listener.name.secure.{ISSUER}=a"),
+        format!("listener.name.secure.oauthbearer.{ANY_ISSUER}=true"),
+    ] {
+        start(&mut secured(&stores, &url, &accepted), &[]);
+    }
+}
+
+#[test]
+fn an_option_that_restricts_java_stops_the_node_unless_it_is_accepted() {
+    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca").unwrap());
+    let stores = authority.settings(dir.path(), "node").unwrap();
+    let tls = lines(&stores) + "listener.security.protocol.map=CONTROLLER:SSL";
+    let file = dir.path().join("java.security");
+    fs::write(&file, "ocsp.enable=true").unwrap();
+    let with_file = format!("-Djava.security.properties={}", file.display());
+    for (variable, option, name) in [
+        ("KAFKA_OPTS", "-Djdk.tls.server.protocols=TLSv1.3", "jdk.tls.server.protocols"),
+        ("JAVA_TOOL_OPTIONS", &with_file, "ocsp.enable"),
+        ("_JAVA_OPTIONS", "-Djdk.tls.notInventedYet=1", "notInventedYet"),
+    ] {
+        let mut home = Home::formatted(&tls);
+        let printed = assert_refused(&home, &[(variable, option)], name);
+        assert!(printed.contains("QUORATE_IGNORE_JVM_OPTIONS"), "{printed}");
+        let accepted = [(variable, option), ("QUORATE_IGNORE_JVM_OPTIONS", name)];
+        success(&check(&home, "migrate", &accepted).0);
+        start(&mut home, &accepted);
+        // Without TLS, the option has nothing to restrict.
+        start(&mut Home::formatted(""), &[(variable, option)]);
+    }
+
+    let for_other_programs = "-javaagent:a.jar -agentlib:jdwp -Djava.net.useSystemProxies=true";
+    start(&mut Home::formatted(&tls), &[("JAVA_TOOL_OPTIONS", for_other_programs)]);
+}
+
+#[test]
+fn no_output_has_the_password_or_the_query_of_a_url() {
+    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca").unwrap());
+    let stores = authority.settings(dir.path(), "node").unwrap();
+    let provider = IdentityProvider::start(None, TIMEOUT).unwrap();
+    let issuer = format!("{ISSUER}=a\n");
+    let with_query = provider.url("/jwks?token=hunter2");
+    let with_password = provider.url("/jwks").replace("://", "://user:hunter2@");
+
+    provider.set_available(false);
+    let mut home = secured(&stores, &with_query, &issuer);
+    let mut printed = success(&quorate(["config", "check", "--all", &home.config()]));
+    assert!(printed.contains("jwks.endpoint.url=[hidden]"), "{printed}");
+    let allowed = "-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls=file:/other";
+    printed += &assert_refused(&home, &[("KAFKA_OPTS", allowed)], "jwks.endpoint.url");
+    start(&mut home, &[("QUORATE_LOG", "trace")]);
+    home.wait_for("/jwks responded with HTTP");
+    printed += &home.log();
+
+    for url in [&with_password, "file:/absent?token=hunter2"] {
+        printed += &assert_refused(&secured(&stores, url, &issuer), &[], "jwks.endpoint.url");
+    }
+    assert!(!printed.contains("hunter2"), "{printed}");
+}
+
+#[test]
+fn no_error_quotes_a_password_that_follows_a_stray_backslash() {
+    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca").unwrap());
+    let stores = authority.settings(dir.path(), "node").unwrap();
+    let absorbed = "\\\nssl.key.password=hunter2\n";
+    let more = format!(
+        "{ANY_ISSUER}=true{absorbed}config.providers=file\nconfig.providers.file.class=a{absorbed}"
+    );
+    let printed = assert_refused(&secured(&stores, "file:/absent", &more), &[], ANY_ISSUER);
+    assert!(!printed.contains("hunter2"), "{printed}");
+}
+
 #[test]
 fn the_checks_the_log_and_doctor_report_the_same_findings() {
     let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca").unwrap());
@@ -59,12 +168,10 @@ fn the_checks_the_log_and_doctor_report_the_same_findings() {
     let (_, key_store) = stores.iter().find(|(key, _)| key == "ssl.keystore.location").unwrap();
     fs::write(key_store, authority.sign(&Leaf::new("node").expired()).unwrap().pem()).unwrap();
     let provider = IdentityProvider::start(None, Duration::from_secs(60)).unwrap();
-    let mut home = secured(&stores, &provider.url("/jwks"), "ssl.secure.random.implementation=x");
-    let file = dir.path().join("java.security");
-    fs::write(&file, "jdk.tls.disabledAlgorithms=TLSv1.2").unwrap();
-    let options = format!("-Djava.security.properties={}", file.display());
+    let more = format!("{ISSUER}=a\nssl.secure.random.implementation=x");
+    let mut home = secured(&stores, &provider.url("/jwks"), &more);
     let variables = [
-        ("KAFKA_OPTS", options.as_str()),
+        ("KAFKA_OPTS", "-Djava.net.useSystemProxies=true"),
         ("KAFKA_JMX_OPTS", "-Djavax.net.ssl.keyStorePassword=hunter2"),
         ("JAVA_TOOL_OPTIONS", "-Djavax.net.ssl.trustStore=/absent"),
     ];
@@ -76,9 +183,8 @@ fn the_checks_the_log_and_doctor_report_the_same_findings() {
     start(&mut home, &variables);
     let (all, log) = (messages(&config["warnings"]), home.log());
     let expected = [
-        ("jdk.tls.disabledAlgorithms in the file of -Djava.security.properties", "problems"),
-        ("add the line sasl.oauthbearer.expected.issuer=", "problems"),
         ("add the line sasl.oauthbearer.expected.audience=", "problems"),
+        ("-Djava.net.useSystemProxies is not applied", "problems"),
         ("\"CN=node\" expired", "problems"),
         ("-Djavax.net.ssl.keyStorePassword is not applied", "warnings"),
         ("-Djavax.net.ssl.trustStore is not applied", "warnings"),
@@ -101,7 +207,7 @@ fn the_checks_the_log_and_doctor_report_the_same_findings() {
     let doctor = quorate(["doctor", "--timeout", "0", "--bootstrap-controller", servers]);
     let printed = text(&doctor.stdout);
     assert!(doctor.status.code() == Some(1) && printed.contains("Warning: weak-security: node 1"));
-    assert!(expected[..3].iter().all(|(part, _)| printed.contains(part)), "{printed}");
+    assert!(printed.contains(expected[0].0), "{printed}");
     success(&quorate(["quorum", "describe", "--bootstrap-controller", servers]));
 }
 

@@ -22,9 +22,11 @@ fn a_node_fetches_its_keys_at_startup_and_is_not_absent_during_an_outage() {
          {own}.jaas.config={class}LoginModule required clientId=node clientSecret=node-secret;\n\
          {own}.server.callback.handler.class={class}ValidatorCallbackHandler\n\
          {own}.login.callback.handler.class={class}LoginCallbackHandler\n\
-         sasl.oauthbearer.jwks.endpoint.url={}\nsasl.oauthbearer.token.endpoint.url={}\n",
+         sasl.oauthbearer.jwks.endpoint.url={}\nsasl.oauthbearer.token.endpoint.url={}\n\
+         sasl.oauthbearer.expected.issuer={}\n",
         provider.url("/jwks"),
-        provider.url("/token")
+        provider.url("/token"),
+        IdentityProvider::ISSUER
     );
     let dir = tempfile::tempdir().unwrap();
     let builder = three_controllers(&dir).static_voters(true).properties(&properties);

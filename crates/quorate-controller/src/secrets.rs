@@ -1,0 +1,41 @@
+//! The one rule for the config values that no log line, error, report or dump may show.
+//!
+//! As in Kafka, an output also hides the value of a key that it does not know, which can be the
+//! password of a plug-in.
+
+/// The lists of `ID@ADDRESS`, whose addresses can start with a listener's name and `://`.
+const VOTER_LISTS: [&str; 2] = ["controller.quorum.voters", "quorate.voters.pool"];
+
+/// Returns whether this value of `key` must not be printed.
+pub fn is_secret(key: &str, value: &str) -> bool {
+    is_secret_key(key) || is_url_with_login(key, value) || has_absorbed_secret(value)
+}
+
+/// Returns whether every value of the key is secret.
+///
+/// This covers Kafka's keys of type `password` under any prefix, and similar names.
+pub fn is_secret_key(key: &str) -> bool {
+    const WORDS: [&str; 8] = [
+        "password",
+        "passphrase",
+        "secret",
+        "jaas",
+        "keystore.key",
+        "master.key",
+        "certificate",
+        "credential",
+    ];
+    let key = key.to_ascii_lowercase();
+    WORDS.iter().any(|word| key.contains(word))
+}
+
+/// A URL can have a password before its host, or a token in its query.
+fn is_url_with_login(key: &str, value: &str) -> bool {
+    let is_url = key.ends_with(".url") || value.contains("://");
+    is_url && value.contains(['@', '?']) && !VOTER_LISTS.contains(&key)
+}
+
+/// After a stray backslash, the next line of a properties file is part of the value.
+fn has_absorbed_secret(value: &str) -> bool {
+    value.rsplit_once('=').is_some_and(|(keys, _)| is_secret_key(keys))
+}
