@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::config::Recovered;
 use crate::history::{Committed, Stored};
-use crate::ids::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch};
+use crate::ids::{DirectoryId, Epoch, Instant, NodeId, Offset, OffsetAndEpoch};
 use crate::io::{CorrelationId, Input, Output, RequestId};
 use crate::message::{FetchRequest, Request, Via};
 use crate::outbox::Context;
@@ -38,7 +38,8 @@ pub enum Command {
     FetchProgress(CorrelationId),
     ForgetSnapshot(OffsetAndEpoch),
     LastBatch(Option<Bytes>),
-    Restart(Box<Recovered>, Option<Loss>),
+    /// The last field is the directory's new id, if that has changed.
+    Restart(Box<Recovered>, Option<Loss>, Option<DirectoryId>),
     /// A Fetch whose sender offers a stream. Any number of pushes can precede its response.
     OfferStream {
         id: RequestId,
@@ -105,8 +106,9 @@ impl Replica {
             Command::LeaderHost { epoch, is_silent } => {
                 return self.on_leader_host(now, epoch, is_silent);
             }
-            Command::Restart(recovered, loss) => {
-                let (config, outbox) = (self.config.clone(), self.outbox.restarted());
+            Command::Restart(recovered, loss, new_directory_id) => {
+                let (mut config, outbox) = (self.config.clone(), self.outbox.restarted());
+                config.directory = new_directory_id.unwrap_or(config.directory);
                 let known = Committed { is_exact: false, ..self.known_committed() };
                 let committed = self.history.stored.map(|_| known);
                 let stored = Stored {
@@ -207,10 +209,12 @@ impl Replica {
         &mut self,
         recovered: Recovered,
         loss: Option<Loss>,
+        new_directory_id: Option<DirectoryId>,
         now: Instant,
         output: &mut Output,
     ) -> Result<(), StartError> {
-        match self.handle(now, Command::Restart(Box::new(recovered), loss), output) {
+        let command = Command::Restart(Box::new(recovered), loss, new_directory_id);
+        match self.handle(now, command, output) {
             Reply::RestartFailed(error) => Err(error),
             _ => Ok(()),
         }

@@ -369,6 +369,17 @@ impl<R: Replies> Driver<R> {
             Some(_) if self.wants_reopen() => Err(Unreachable::TimedOut),
             _ => response,
         };
+        // A repair needs the leader's response to a probe. It must not end under an id that is
+        // about to change, even if a shutdown prevents the reopening.
+        let response = match response {
+            Ok(Response::Fetch(_))
+                if self.new_directory_id().is_some()
+                    && self.replica.responding_leader().is_some() =>
+            {
+                Err(Unreachable::TimedOut)
+            }
+            other => other,
+        };
         // A late response describes an earlier log, and the replica ignores it.
         let response = match response {
             Ok(response) if self.replica.awaits(id) => self.check_divergence(now, from, response),

@@ -10,11 +10,12 @@ use quorate_driver::driver::{Actions, Driver};
 use quorate_driver::snapshot_worker::{SnapshotEvent, SnapshotWorker};
 use quorate_driver::{Directory, OpenError, Retention};
 use quorate_storage::fs::FileSystem;
-use quorate_storage::{LogReader, Options, StorageError, Store, StoreEvent, Submitter};
+use quorate_storage::meta_properties::{self, MetaProperties};
+use quorate_storage::{LogReader, Options, StorageError, Store, StoreEvent, Submitter, repair};
 use tokio::sync::{mpsc, watch};
 
 use crate::StartError;
-use crate::clock::Clock;
+use crate::clock::{Clock, wall_ms};
 use crate::cold::{self, FinishedReads, ReadJob, Reads};
 use crate::driver::Channels;
 use crate::snapshots::SnapshotThread;
@@ -109,7 +110,6 @@ pub(crate) type Reopen = Box<dyn Fn(&mut Driver<Channels>) -> Result<DiskThreads
 pub(crate) struct Disk<F: FileSystem> {
     pub(crate) fs: F,
     pub(crate) options: Options,
-    pub(crate) id: DirectoryId,
     pub(crate) retention: Retention,
     pub(crate) clock: Clock,
     pub(crate) groups: Arc<AtomicU64>,
@@ -163,8 +163,13 @@ impl<F: FileSystem> Disk<F> {
         &self,
         driver: &mut Driver<Channels>,
     ) -> Result<DiskThreads, StorageError> {
+        let mut expected_id = driver.describe(self.clock.now()).key.directory;
+        if let Some(new_id) = driver.new_directory_id() {
+            self.change_id(expected_id, new_id)?;
+            expected_id = Some(new_id);
+        }
         let directory = match Directory::open(self.fs.clone(), self.options.clone()) {
-            Ok(directory) if directory.id() == self.id => directory,
+            Ok(directory) if Some(directory.id()) == expected_id => directory,
             Ok(other) => return Err(self.failure(format!("directory.id is now {}", other.id()))),
             Err(OpenError::Storage(error)) => return Err(error),
             Err(error) => return Err(self.failure(error)),
@@ -178,6 +183,25 @@ impl<F: FileSystem> Disk<F> {
         restarted.map_err(|error| self.failure(error))?;
         let _ = self.logs.send(store.reader());
         self.start(store).map_err(|error| self.failure(error))
+    }
+
+    /// One atomic write is the whole change, because recovery keeps a log under a new directory id.
+    /// After an earlier crash, the stored repair makes the next start repeat it.
+    fn change_id(
+        &self,
+        old_id: Option<DirectoryId>,
+        new_id: DirectoryId,
+    ) -> Result<(), StorageError> {
+        let dir = &self.options.dir;
+        // A volume may have been mounted over the directory meanwhile. It has no such repair.
+        let is_under_repair = repair::status(&self.fs, dir)?.is_some();
+        match meta_properties::read(&self.fs, dir)? {
+            Some(meta) if is_under_repair && meta.directory == old_id => {
+                let meta = MetaProperties { directory: Some(new_id), ..meta };
+                meta_properties::write(&self.fs, dir, &meta, wall_ms())
+            }
+            _ => Err(self.failure("the directory was replaced while the node was running")),
+        }
     }
 
     fn failure(&self, reason: impl ToString) -> StorageError {

@@ -106,7 +106,15 @@ impl DriverThread {
             self.flush();
             self.serve_observers().await;
             if self.driver.must_reopen() {
-                tracing::warn!("reopening the damaged directory, to repair it from the leader");
+                match self.driver.new_directory_id() {
+                    Some(directory_id) => tracing::warn!(
+                        %directory_id,
+                        "this directory was empty, but the cluster exists: joining as a new disk"
+                    ),
+                    None => tracing::warn!(
+                        "reopening the damaged directory, to repair it from the leader"
+                    ),
+                }
                 if !stopping::stop_snapshots(&mut self.disk) {
                     return self.close(StopReason::Died);
                 }

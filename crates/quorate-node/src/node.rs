@@ -5,9 +5,9 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
-use quorate_core::NodeId;
 use quorate_core::contradiction::RELEASE_VARIABLE;
 use quorate_core::wording::term;
+use quorate_core::{DirectoryId, NodeId};
 use quorate_driver::apply::{Applier, ApplyQueue};
 use quorate_driver::driver::{Driver, DriverConfig, StopReason};
 use quorate_driver::service::{HostConfig, Service, ServiceHost};
@@ -122,6 +122,7 @@ impl Node {
             limits: Limits::default(),
             security: Security::default(),
             voter_policy: None,
+            spare_id: None,
         }
     }
 
@@ -171,6 +172,8 @@ pub struct NodeBuilder<F: FileSystem> {
     resolver: Resolver,
     pub(crate) security: Security,
     voter_policy: Option<VoterPolicy>,
+    /// See [`Driver::give_up_borrowed_id`].
+    pub(crate) spare_id: Option<DirectoryId>,
 }
 
 impl<F: FileSystem> NodeBuilder<F> {
@@ -224,9 +227,8 @@ impl<F: FileSystem> NodeBuilder<F> {
     /// See [`StartError`]. The directory is closed.
     pub fn start_service(mut self, service: impl Service) -> Result<Node, StartError> {
         self.validate()?;
-        let NodeBuilder { directory, config, resolver, limits, security, voter_policy } = self;
-        let rivals = Rivals::new(&config.core, &security.connector);
-        let (commands, inbox) = mpsc::channel(config.max_waiting_proposals);
+        let rivals = Rivals::new(&self.config.core, &self.security.connector);
+        let (commands, inbox) = mpsc::channel(self.config.max_waiting_proposals);
         let (leadership, leadership_view) = watch::channel(Leadership::default());
         let (channels, calls, applied) = LinkChannels::new();
         let (stop, stopped) = watch::channel(None);
@@ -238,10 +240,8 @@ impl<F: FileSystem> NodeBuilder<F> {
         thread::Builder::new().name("quorate-driver".to_owned()).spawn(move || {
             // Reports the stop even if this thread panics.
             let stop = StopOnDrop(Some(stop));
-            let builder =
-                NodeBuilder { directory, config, limits, resolver, security, voter_policy };
             let built =
-                runtime.block_on(build(builder, service, inbox, channels, leadership, counted));
+                runtime.block_on(build(self, service, inbox, channels, leadership, counted));
             match built {
                 Ok(driver) => {
                     let addresses = driver.listeners.iter().map(Listener::address).collect();
@@ -377,15 +377,19 @@ async fn build<F: FileSystem>(
     leadership: watch::Sender<Leadership>,
     groups: Arc<AtomicU64>,
 ) -> Result<DriverThread, StartError> {
-    let NodeBuilder { directory, config, limits, resolver, security, voter_policy } = builder;
+    let NodeBuilder { directory, config, limits, resolver, security, voter_policy, spare_id } =
+        builder;
     let cluster = directory.cluster_id().to_owned();
     let bootstrap = directory.bootstrap_records().to_vec();
-    let (id, (fs, options)) = (directory.id(), directory.opened_with());
+    let (fs, options) = directory.opened_with();
     let was_damaged_at_start = directory.is_damaged();
     let leadership = Publisher::new(leadership);
     let monitor = Monitor::new(&config, options.dir.clone(), leadership.clone());
     let clock = Clock::start();
-    let (driver, queue, store) = start_driver(directory, &config, limits, voter_policy)?;
+    let (mut driver, queue, store) = start_driver(directory, &config, limits, voter_policy)?;
+    if let Some(spare_id) = spare_id {
+        driver.give_up_borrowed_id(spare_id);
+    }
     let snapshots = store.snapshots();
 
     let (context, context_view) = watch::channel(ServerContext {
@@ -431,7 +435,7 @@ async fn build<F: FileSystem>(
     let (reader, retention) = (store.reader(), config.retention);
     let applier = Applier::new(host, reader, snapshots, bootstrap, config.snapshots);
     let meters = Arc::new(Meters::default());
-    let disk = Disk { fs, options, id, retention, clock, groups, meters: meters.clone(), logs };
+    let disk = Disk { fs, options, retention, clock, groups, meters: meters.clone(), logs };
     let threads = disk.start(store)?;
     let (apply_thread, reports) = ApplyThread::start(
         applier,

@@ -108,7 +108,7 @@ impl Driver<'_> {
         let loss = making::damage(source, &mut recovered, &mut bounds);
         let facts = Facts::new(&self.config, &recovered, bounds);
         let (before, mut output) = (self.replica.clone(), Output::default());
-        let command = Command::Restart(Box::new(recovered), loss);
+        let command = Command::Restart(Box::new(recovered), loss, None);
         if self.replica.handle(self.now, command, &mut output) != Reply::Done {
             return assert_eq!((&self.replica, output), (&before, Output::default()));
         }

@@ -280,7 +280,7 @@ impl Harness {
         let Description { recovered, loss, .. } = description(words)?;
         self.last_election = recovered.election.clone();
         self.unfinished.clear();
-        self.handle(Command::Restart(Box::new(recovered), loss))?;
+        self.handle(Command::Restart(Box::new(recovered), loss, None))?;
         self.settle()
     }
 

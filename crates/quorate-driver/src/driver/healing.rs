@@ -3,13 +3,15 @@
 //! The state machine has usually applied the damaged data, so a new snapshot replaces it. Failing
 //! that, a leader hands over, and a follower reopens its directory, which puts it under repair.
 //! Until then the replica votes as usual, because it still knows the true end of its log.
+//!
+//! An empty voter can also reopen its directory to [give up its id](Driver::give_up_borrowed_id).
 
 use std::time::Duration;
 
 use quorate_core::config::Recovered;
 use quorate_core::io::{Input, WriteId};
 use quorate_core::repair::Loss;
-use quorate_core::{Instant, Offset, StartError};
+use quorate_core::{DirectoryId, Instant, Offset, StartError};
 use quorate_storage::fs::FileSystem;
 use quorate_storage::{LogReader, ScrubStep, StorageError, checkpoint};
 
@@ -44,6 +46,8 @@ pub(super) struct HealthState {
     scrub_at: Option<Instant>,
     /// The time of the next log line, during a repair.
     report_at: Option<Instant>,
+    /// The id that the directory takes if it turns out not to belong to a new cluster.
+    spare_id: Option<DirectoryId>,
 }
 
 struct Healing {
@@ -71,6 +75,7 @@ impl HealthState {
                 Loss::Unknown => now + FIRST_EMPTY_REPORT,
                 _ => now,
             }),
+            spare_id: None,
         }
     }
 
@@ -150,6 +155,26 @@ impl<R: Replies> Driver<R> {
         self.health.scrub_at = Some(now + pause.max(Duration::from_millis(1)));
     }
 
+    /// Lets an empty voter change its directory id to `spare_id` if it finds a leader before its
+    /// wait has ended. Another disk may have the present id, and would vote without the records that
+    /// this one acknowledges. The voter set must then be changed, as for any new disk.
+    ///
+    /// Call it before the first turn, and not for a damaged directory. It has no effect unless the
+    /// replica still waits, or is being repaired because it has found a leader earlier.
+    pub fn give_up_borrowed_id(&mut self, spare_id: DirectoryId) {
+        let repair = self.replica.repair_status();
+        if repair.is_some_and(|repair| repair.is_election_state_lost && !repair.is_log_intact) {
+            self.health.spare_id = Some(spare_id);
+        }
+    }
+
+    /// The id to write into `meta.properties` before the directory is reopened, if it must change.
+    pub fn new_directory_id(&self) -> Option<DirectoryId> {
+        let spare_id = self.health.spare_id?;
+        let has_found_leader = !self.replica.repair_status()?.is_empty;
+        has_found_leader.then_some(spare_id)
+    }
+
     /// Whether to close the directory, open it again and call [`Driver::on_reopened`]. Ask at the
     /// end of a turn, and pass in nothing in between.
     pub fn must_reopen(&self) -> bool {
@@ -157,8 +182,10 @@ impl<R: Replies> Driver<R> {
     }
 
     pub(super) fn wants_reopen(&self) -> bool {
-        self.health.healing.as_ref().is_some_and(|healing| healing.attempts > SNAPSHOT_ATTEMPTS)
-            && (self.replica.responding_leader().is_some() || self.health.blocks_truncation)
+        let healing = self.health.healing.as_ref();
+        let needs_repair = healing.is_some_and(|healing| healing.attempts > SNAPSHOT_ATTEMPTS)
+            && (self.replica.responding_leader().is_some() || self.health.blocks_truncation);
+        (needs_repair || self.new_directory_id().is_some())
             && self.snapshots.requests.writing_since().is_none()
             && !self.is_stopping()
     }
@@ -178,7 +205,8 @@ impl<R: Replies> Driver<R> {
     ) -> Result<(), StartError> {
         let committed = recovered.snapshots.last().map_or(Offset::ZERO, |latest| latest.id.offset);
         let log = Log::new(recovered.log_end, self.limits.tail_bytes);
-        self.replica.restart(recovered, loss, now, &mut self.output)?;
+        let new_directory_id = self.new_directory_id();
+        self.replica.restart(recovered, loss, new_directory_id, now, &mut self.output)?;
         (self.log, self.committed, self.durable) = (log, committed, WriteId::default());
         self.history = HistoryState::new(reader.clone());
         self.load_last_batch();
@@ -281,6 +309,7 @@ impl<R: Replies> Driver<R> {
                     log_end => tracing::info!(target: TARGET, %log_end, "the repair is complete"),
                 }
                 self.health.report_at = None;
+                self.health.spare_id = None;
                 self.actions.finishes_repair = true;
             }
             Some(status) if report_at <= now => {

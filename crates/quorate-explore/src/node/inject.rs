@@ -75,7 +75,7 @@ impl Node {
                 node.log.clone_from(&node.disk.log);
                 (node.committed, node.generation) = (Offset::ZERO, 0);
                 let recovered = node.disk.recovered(cluster.bootstrap.clone(), batches);
-                vec![Command::Restart(Box::new(recovered), node.disk.loss)]
+                vec![Command::Restart(Box::new(recovered), node.disk.loss, None)]
             }
             Injection::FailStorage => {
                 node.has_failed = true;

@@ -93,11 +93,11 @@ impl<A: App> Builder<A> {
     /// | Is this node's | Starts as usual. If it is listed and was never a voter, it becomes one. |
     /// | Is empty, and so are those of **all** other listed voters | Creates the cluster with them, once all are running. |
     /// | Is empty, and another node has records | Copies the log, and then replaces its old disk among the voters. |
-    /// | Is empty, and no node responded at the start | Takes the identity of its old disk. It votes once it has the log and all other voters have responded. |
+    /// | Is empty, and no node responded at the start | Waits. Once it finds a leader, it copies the log and replaces its old disk too, but only after all other voters have responded. |
     /// | Is empty, and `node` is not listed | Joins as an observer. |
     ///
-    /// In the fourth case the old disk must never return, because the node would vote with outdated
-    /// records. So do not start a node whose volume has failed to mount.
+    /// A first voter that the others outpace at the creation of the cluster also counts as a new disk.
+    /// So an [`authorizer`](Builder::authorizer) must let the listed nodes remove and add voters.
     ///
     /// Nothing else records that a cluster has existed. So keep the list current, or name the other
     /// nodes in [`peers`](Builder::peers): each of them must then respond before a cluster is
@@ -310,7 +310,12 @@ impl<A: App> Builder<A> {
         let is_scaled = self.snapshot_bytes.is_none()
             && config.snapshots.bytes_between == MIN_SNAPSHOT_INTERVAL_BYTES;
         let has_default_interval = config.snapshots.interval == Some(SMALL_STATE_INTERVAL);
+        let spare_id = match &self.membership {
+            Some(membership) => membership.spare_id(&directory)?,
+            None => None,
+        };
         let mut builder = Node::builder(directory, config).connector(self.connector.clone());
+        builder.spare_id = spare_id;
         builder.limits.scales_snapshot_interval = is_scaled;
         builder.limits.times_only_small_snapshots = has_default_interval;
         builder.limits.pipelining = self.pipelining;

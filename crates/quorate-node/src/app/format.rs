@@ -21,8 +21,8 @@ use crate::clock::wall_ms;
 /// Prepares the directory of node `node` in the cluster named `cluster`. Call it once, when the
 /// node is created, and finish with a method of [`Format`].
 ///
-/// Never format a directory just because it is empty. After the loss of a disk, that could create a
-/// second cluster. Use [`Format::joining`] then,
+/// Never format a directory just because it is empty. After the loss of a disk, that would create a
+/// second cluster, or two disks with one identity. Use [`Format::joining`] then,
 /// or let [`Builder::create_or_join`](super::Builder::create_or_join) decide.
 pub fn format(dir: impl Into<PathBuf>, cluster: &str, node: i32) -> Format {
     Format {
@@ -55,11 +55,11 @@ impl Format {
     }
 
     /// Creates a cluster with these voters, each an id and a `host:port`. Pass the same list on
-    /// each of them. A list of one has the effect of [`standalone`](Format::standalone).
+    /// each of them. The cluster begins once all of them run. A list of one has the effect of
+    /// [`standalone`](Format::standalone).
     ///
-    /// The cluster elects its first leader once all these voters have started. A wiped or replaced
-    /// disk needs [`joining`](Format::joining) instead, which gives it an identity of its own. If
-    /// you repeat this call there, the node does not vote until a leader has restored its log.
+    /// **Never repeat this on a wiped or replaced disk.** The node would take the identity of its
+    /// old disk, and writes can be lost if that disk returns. Use [`joining`](Format::joining).
     ///
     /// # Errors
     /// See [`FormatError`].
@@ -169,7 +169,7 @@ fn invalid(reason: impl ToString) -> FormatError {
 
 /// The directory id of an initial voter. Every node derives the same one, so that the list of
 /// voters needs no ids. Nodes of different releases must agree on it.
-fn initial_directory_id(node: NodeId) -> DirectoryId {
+pub(super) fn initial_directory_id(node: NodeId) -> DirectoryId {
     let mut bytes = *b"Quorate init\0\0\0\0";
     bytes[12..].copy_from_slice(&node.0.to_be_bytes());
     DirectoryId::from_bytes(bytes).expect("the id is not zero")

@@ -2,7 +2,8 @@
 //!
 //! An empty node that finds the cluster joins it with a new directory id, so that the old disk is
 //! no voter if it returns. Otherwise it is formatted as an initial voter, and then guarded: it votes
-//! only once all other voters have confirmed that they are empty too, or a leader has restored its log.
+//! only once all other voters have confirmed that they are empty too. If it finds a leader before
+//! that, it changes to a new directory id, and joins after all.
 //! `docs/protocol/recovery.md` has the safety argument.
 
 use std::fs::{self, File};
@@ -15,14 +16,16 @@ use std::time::Duration;
 
 use quorate_admin::existence::{Action, Mode, decide, survey};
 use quorate_admin::{Admin, VoterChange};
-use quorate_core::{Endpoint, Epoch, ReplicaKey};
+use quorate_core::{DirectoryId, Endpoint, Epoch, ReplicaKey};
+use quorate_driver::{Directory, OpenError, random_directory_id};
 use quorate_network::Connector;
-use quorate_storage::RealFs;
 use quorate_storage::format::create_dirs;
+use quorate_storage::{RealFs, repair};
 use quorate_wire::message::Listener;
 use tokio::time::{Instant, sleep};
 
 use super::error::parse_address;
+use super::format::initial_directory_id;
 use super::{FormatError, StartError};
 use crate::Handle;
 
@@ -76,6 +79,24 @@ impl Membership {
             Action::Repair => format.under_repair(true).voters(self.voters.iter().cloned()),
             _ => format.joining(),
         }?)
+    }
+
+    /// Returns the id that replaces an initial voter's, should the cluster exist without this disk.
+    pub(super) fn spare_id(
+        &self,
+        directory: &Directory<RealFs>,
+    ) -> Result<Option<DirectoryId>, StartError> {
+        // Nothing would make an unlisted node a voter again.
+        if self.address().is_none() || directory.id() != initial_directory_id(directory.node()) {
+            return Ok(None);
+        }
+        // A damaged disk is the one that has always had this id.
+        let (fs, options) = directory.opened_with();
+        let repair = repair::status(&fs, &options.dir).map_err(OpenError::Storage)?;
+        if repair.is_some_and(|repair| repair.is_damage()) {
+            return Ok(None);
+        }
+        Ok(Some(random_directory_id().map_err(crate::StartError::Thread)?))
     }
 
     /// The guard covers only the listed voters, but the cluster may have moved to the other peers.

@@ -7,6 +7,7 @@ mod download;
 mod fairness;
 mod fleet;
 mod formatting;
+mod identities;
 mod initial_state;
 mod joining;
 mod lifecycle;

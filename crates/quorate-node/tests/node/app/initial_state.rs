@@ -9,6 +9,7 @@ use quorate_node::testing::Cluster;
 use crate::app::LONG;
 use crate::app::disk::{Stored, Sum, formatted, start};
 use crate::app::fleet::{Fleet, wait_for};
+use crate::app::identities::has_initial_id;
 
 fn database(sum: u64) -> Arc<Mutex<Stored>> {
     Arc::new(Mutex::new(Stored { sum, ..Stored::default() }))
@@ -62,14 +63,15 @@ async fn a_first_voter_with_other_data_stops_at_the_first_batch() {
 #[tokio::test]
 async fn no_snapshot_overwrites_the_data_of_a_late_first_voter() {
     let (fleet, stored, mut others) = (Fleet::new(), database(5), Vec::new());
-    for id in [1, 2] {
-        let builder = first_voter(&fleet, id, 3);
-        quorate_testkit::end_empty_wait(&quorate_storage::RealFs, &fleet.dir(id), id).unwrap();
-        others.push(builder.start(Sum::default()).await.unwrap());
+    for id in 1..=3 {
+        others.push(first_voter(&fleet, id, 3).start(Sum::default()).await.unwrap());
     }
     for node in &others {
         wait_for(node, |it| it.snapshot.is_some()).await;
     }
+    // A new cluster needs all its voters once. Node 3 then returns as if it had seen no record.
+    others.pop().unwrap().shutdown().await.unwrap();
+    std::fs::remove_dir_all(fleet.dir(3)).unwrap();
     // At the second start, the snapshot is in its own directory.
     for _ in 0..2 {
         let late = first_voter(&fleet, 3, 3).start(Sum::on(&stored)).await.unwrap();
@@ -78,6 +80,49 @@ async fn no_snapshot_overwrites_the_data_of_a_late_first_voter() {
         assert_eq!(stored.lock().unwrap().sum, 5);
     }
     for node in others {
+        node.shutdown().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_first_voter_that_changes_its_id_is_still_compared_before_a_load() {
+    let (fleet, stored) = (Fleet::new(), database(5));
+    let start = async |id, app| {
+        let voters = (1..=3).map(|id| (id, fleet.address(id)));
+        let builder = Replicated::builder(fleet.dir(id)).create_or_join("one", id, voters);
+        let builder = builder.timeout(LONG).configure(|config| {
+            config.core.election_timeout = Duration::from_millis(200);
+            config.core.shutdown_timeout = Duration::from_millis(100);
+        });
+        builder.start(app).await.unwrap()
+    };
+    let mut nodes = Vec::new();
+    for id in 1..=3 {
+        nodes.push(start(id, Sum::default()).await);
+    }
+    for node in &nodes {
+        wait_for(node, |metrics| metrics.is_ready() && metrics.snapshot.is_some()).await;
+    }
+    for node in nodes.drain(..) {
+        node.shutdown().await.unwrap();
+    }
+    std::fs::remove_dir_all(fleet.dir(3)).unwrap();
+
+    let mut late = start(3, Sum::on(&stored)).await;
+    for id in [1, 2] {
+        nodes.push(start(id, Sum::default()).await);
+    }
+    for is_restart in [false, true] {
+        if is_restart {
+            late = start(3, Sum::on(&stored)).await;
+        }
+        let stopped = tokio::time::timeout(LONG, late.stopped()).await.unwrap().to_string();
+        assert!(stopped.contains("cannot load") && stopped.contains("state differs"), "{stopped}");
+        assert_eq!(stored.lock().unwrap().sum, 5);
+        assert!(!has_initial_id(&fleet.dir(3)));
+        assert!(fleet.dir(3).join("quorate-initial-state").exists());
+    }
+    for node in nodes {
         node.shutdown().await.unwrap();
     }
 }
