@@ -53,6 +53,8 @@ pub use self::reports::{Divergence, Reports};
 pub use self::sessions::SessionId;
 pub use self::shared::SharedState;
 pub use self::snapshot::{Snapshot, SnapshotReader, SnapshotWriter};
+#[doc(hidden)]
+pub use self::state::Save;
 pub use self::state::{Applied, Output};
 pub use self::writer::{Batch, Writer};
 
@@ -91,7 +93,7 @@ pub trait App: Send + Sync + 'static {
     ///
     /// # Errors
     /// An error here or in the view does not stop the node. It keeps its log, raises the alarm
-    /// `snapshots-failing`, and tries again.
+    /// `snapshots-failing`, and tries again. But a state on disk must be readable to join a cluster.
     fn snapshot(&self) -> Result<Snapshot>;
 
     /// Replaces the whole state with the records of a snapshot. It must read all of them.

@@ -14,6 +14,7 @@ mod pool;
 mod prometheus;
 mod read;
 mod recovery;
+mod replaced;
 mod replicated;
 mod reporter;
 mod sender;

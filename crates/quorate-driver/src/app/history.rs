@@ -17,6 +17,7 @@ use super::codec::take;
 use super::state::State;
 use super::{App, StateError};
 use crate::CommittedBatch;
+use crate::lane::FAILURE_PREFIX;
 
 const MAGIC: u8 = b'Q';
 const VERSION: u8 = 2;
@@ -50,6 +51,20 @@ pub fn end() -> Bytes {
 /// Whether a node with an [`App`] may have written this record of a log or a snapshot.
 pub fn is_app_record(record: &[u8]) -> bool {
     record.first() == Some(&MAGIC)
+}
+
+/// Turns the two records with which a snapshot reports its failure into an error.
+pub fn with_failures(
+    mut records: impl Iterator<Item = Bytes>,
+) -> impl Iterator<Item = Result<Bytes, String>> {
+    std::iter::from_fn(move || match records.next()? {
+        record if record.is_empty() => {
+            let reason = records.next().unwrap_or_default();
+            let reason = reason.strip_prefix(FAILURE_PREFIX).unwrap_or_default();
+            Some(Err(String::from_utf8_lossy(reason).into_owned()))
+        }
+        record => Some(Ok(record)),
+    })
 }
 
 fn record(kind: u8, fields: &[u8]) -> Bytes {

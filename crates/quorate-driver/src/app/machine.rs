@@ -141,9 +141,6 @@ impl<A: App> Machine<A> {
                 // The log moves on, so neither a read nor a snapshot may see this state.
                 self.state.shared.close();
             }
-            if let Some(is_unverified) = self.state.becomes_unverified.take() {
-                self.reports.set_unverified(is_unverified);
-            }
             if self.state.deadline.is_some() && self.state.level.format < 3 {
                 self.reports.on_deadline();
             }
@@ -276,7 +273,12 @@ impl<A: App> StateMachine for Machine<A> {
 
     fn load(&mut self, snapshot: &mut SnapshotReader<'_>) {
         let id = snapshot.id();
+        // A matching digest ends the doubt too, on another thread.
+        self.state.is_unverified = self.reports.is_unverified();
         self.run(|state| super::history::load(state, id, snapshot).map(|()| Update::Loaded(id)));
+        if !self.state.is_unverified {
+            self.reports.set_unverified(false);
+        }
     }
 
     fn snapshot(&mut self) -> Option<SnapshotRecords> {

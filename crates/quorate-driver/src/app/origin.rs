@@ -5,7 +5,8 @@ use std::thread;
 use std::time::Duration;
 
 use super::error::guarded;
-use super::{App, Codec, Result, Snapshot, header, record};
+use super::header::{self, Header};
+use super::{App, Codec, Result, Snapshot, record};
 
 /// The bit of the stored number of items that marks a state in memory.
 const IN_MEMORY: u64 = 1 << 63;
@@ -17,7 +18,7 @@ pub(super) struct Origin {
     /// The number of items in its snapshot.
     pub(super) items: u64,
     /// The sum of the FNV-1a hashes of their records. Equal states can differ in it.
-    hash: u64,
+    pub(super) hash: u64,
     digest: Option<u64>,
     /// Whether the first leader has marked its state as one in memory.
     pub(super) is_in_memory: bool,
@@ -28,6 +29,11 @@ impl Origin {
     pub(super) fn of(app: &impl App) -> Result<Option<Origin>> {
         let empty = Origin::without_items(app);
         view(app).map(|view| empty.with_items(view)).transpose()
+    }
+
+    /// Reads a view that `app` has just returned.
+    pub(super) fn of_view(app: &impl App, view: Snapshot) -> Result<Origin> {
+        Origin::without_items(app).with_items(view)
     }
 
     /// Like [`of`](Origin::of), but a view that is not read within `timeout` counts as empty.
@@ -85,17 +91,23 @@ impl Origin {
         }
     }
 
+    /// Whether a snapshot's header proves that its cluster has this state, or has begun with it.
+    pub(super) fn is_known_to(&self, header: &Header) -> bool {
+        let is_origin = header.origin.is_some_and(|first| self.equals(&first) == Some(true));
+        is_origin || self.digest.is_some_and(|digest| header.digest == Some((self.version, digest)))
+    }
+
     /// Whether this state may have rows of its own, although nothing proves that it differs.
     pub(super) fn is_in_doubt(&self, first: &Origin) -> bool {
         self.items > 0 && self.equals(first).is_none()
     }
 
-    /// Fails if this node's state differs from the first leader's. Before it is replaced, a doubt
+    /// Fails if this node's state differs from the first leader's. With `needs_proof`, a doubt
     /// is enough.
-    pub(super) fn check(&self, first: &Origin, is_replaced: bool) -> Result<()> {
+    pub(super) fn check(&self, first: &Origin, needs_proof: bool) -> Result<()> {
         let differs = match self.equals(first) {
             Some(false) => "differs",
-            None if is_replaced => "may differ",
+            None if needs_proof => "may differ",
             _ => return Ok(()),
         };
         let has_digests = self.digest.is_some() && first.digest.is_some();

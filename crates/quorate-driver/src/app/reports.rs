@@ -141,8 +141,8 @@ impl Reports {
         inner.is_new && inner.max_format > 1
     }
 
-    /// Whether this node has joined with a state on disk that may have had rows of its own. A
-    /// loaded snapshot or a matching digest ends that.
+    /// Whether an earlier release has let this node join with a state on disk that may have had rows
+    /// of its own. A loaded snapshot or a matching digest ends that.
     pub fn is_unverified(&self) -> bool {
         self.lock().is_unverified
     }

@@ -67,8 +67,8 @@ impl Snapshot {
     /// Nodes cannot tell from one item whether they begin with equal states. So begin with one
     /// voter and let the others join, or implement [`App::digest`](super::App::digest).
     ///
-    /// A joining node that receives a snapshot is not compared at all. To keep a database that has
-    /// rows of its own, let [`App::load`](super::App::load) fail.
+    /// A joining database that may have rows of its own is saved in the node's directory before a
+    /// snapshot replaces it. To keep it in place instead, let [`App::load`](super::App::load) fail.
     pub fn stream(mut source: impl io::Read + Send + 'static) -> Snapshot {
         Snapshot::write(move |out| {
             out.stream(|stream| Ok(io::copy(&mut source, stream).map(drop)?))

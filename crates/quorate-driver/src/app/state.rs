@@ -8,7 +8,7 @@ use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 use super::codec::{put_field, take, take_field, with_mode};
 use super::error::guarded;
 use super::header::{self, Header, Scratch};
-use super::level::Level;
+use super::level::{LATEST_FORMAT, Level};
 use super::origin::Origin;
 use super::record::{self, Body, Record};
 use super::sessions::Sessions;
@@ -20,6 +20,9 @@ use crate::{CommittedBatch, SnapshotRecords};
 
 /// The key of the position in the progress table. No session has this id.
 const POSITION_KEY: u64 = 0;
+
+/// Stores the records of a snapshot durably, under a name that is made from a hash of its items.
+pub type Save = Box<dyn Fn(u64, SnapshotRecords) -> Result<()> + Send>;
 
 /// The result of a write that this node has applied.
 #[derive(Debug)]
@@ -63,8 +66,10 @@ pub(super) struct State<A> {
     pub(super) deadlines: Deadlines,
     /// This node's state before its first command, if it is one of the cluster's first voters.
     pub(super) own_origin: Option<Origin>,
-    /// Set if the last step has raised or ended the doubt about this node's initial state.
-    pub(super) becomes_unverified: Option<bool>,
+    /// Whether an earlier release has let this database join although it may have had rows.
+    pub(super) is_unverified: bool,
+    /// Stores rows that a load is about to replace. Only a node with a directory has one.
+    pub(super) save: Option<Save>,
     pub(super) scratch: Option<Scratch<A>>,
     pub(super) ignores_digest: bool,
     pub(super) sessions: Sessions,
@@ -113,7 +118,8 @@ impl<A: App> State<A> {
             overdue_since: None,
             deadlines,
             own_origin: None,
-            becomes_unverified: None,
+            is_unverified: false,
+            save: None,
             scratch: None,
             ignores_digest: false,
             sessions,
@@ -215,9 +221,7 @@ impl<A: App> State<A> {
             Body::Origin(first) => {
                 // The program alone defines a state in memory, and a later build may begin otherwise.
                 if !first.is_in_memory || self.resumed.is_some() {
-                    let own =
-                        self.own_origin.map_or_else(|| Origin::of(app), |own| Ok(Some(own)))?;
-                    own.map_or(Ok(()), |own| self.compare_origin(&own, &first))?;
+                    self.compare_origin(app, &first)?;
                 }
                 self.header.origin = Some(first);
                 return Ok(Ok(None));
@@ -230,18 +234,38 @@ impl<A: App> State<A> {
         Ok(Ok(Some(Output::Reply(reply))))
     }
 
-    /// A doubt does not stop the node, because two empty databases can have different bytes.
-    fn compare_origin(&mut self, own: &Origin, first: &Origin) -> Result<()> {
-        own.check(first, false)?;
-        if own.is_in_doubt(first) {
+    /// Fails if the state differs from the first leader's, or if it is a joining database that may.
+    fn compare_origin(&self, app: &A, first: &Origin) -> Result<()> {
+        let own = match self.own_origin {
+            Some(own) => Some(own),
+            None => Origin::of(app)?,
+        };
+        if let Some(own) = own {
+            own.check(first, false)?;
+        }
+        // Two empty databases can have different bytes. A joining one can wait for a snapshot, but
+        // first voters have no other way to begin.
+        let is_joining_database = self.own_origin.is_none() && self.resumed.is_some();
+        if is_joining_database && !self.ignores_digest {
+            let own = own.ok_or(
+                "cannot compare this node's initial state with the first leader's, because \
+                 `App::snapshot` fails; it must work before the first command too",
+            )?;
+            return own.check(first, true).map_err(|error| {
+                // A restored node replays the log of its backup, and has no leader to ask.
+                format!(
+                    "{error}. If this node is the only voter and its state is known to be empty, \
+                     start it with `Builder::ignore_snapshot_digest`, and take a snapshot"
+                )
+                .into()
+            });
+        }
+        if own.is_some_and(|own| own.is_in_doubt(first)) {
             tracing::warn!(
                 target: "quorate_node::app",
                 "cannot verify that this node's initial state equals the first leader's; \
                  implement `App::digest`, or begin with one voter and let the others join"
             );
-            // First voters load no snapshot, so a sound new cluster would keep a warning for ever.
-            let is_joining_database = self.own_origin.is_none() && self.resumed.is_some();
-            self.becomes_unverified = Some(is_joining_database);
         }
         Ok(())
     }
@@ -265,16 +289,50 @@ impl<A: App> State<A> {
             // A first voter that is late has not seen the first record, and may have the only data.
             let own = self.own_origin.filter(|own| own.items > 0 && self.level == Level::FIRST);
             own.zip(self.header.origin).map_or(Ok(()), |(own, first)| own.check(&first, true))?;
+            self.save_own_rows(app).map_err(|error| {
+                format!(
+                    "this node's state may have rows of its own, which cannot be saved, so its \
+                     data is unchanged: {error}. Correct that, or move the state away, and start \
+                     the node again"
+                )
+            })?;
             self.level = level;
             app.load(&mut reader)?;
             reader.finish()?;
             self.overdue_since = None;
             self.commit(app, id)?;
-            self.becomes_unverified = Some(false);
+            self.is_unverified = false;
             self.deadlines.on_restored(self.header.compare_deadline(app, "`App::load`"));
             Ok(self.check_digest(app)?)
         });
         loaded.map_err(|error| format!("cannot load snapshot {id}: {error}"))
+    }
+
+    /// Saves a database that did not get its rows from this cluster, because they may be the only
+    /// copy. A refusal would stop healthy nodes: an empty database can have items too.
+    ///
+    /// The header must be that of the snapshot to load, and the level still that of the state.
+    fn save_own_rows(&self, app: &A) -> Result<()> {
+        let Some(save) = self.save.as_ref().filter(|_| self.resumed.is_some()) else {
+            return Ok(());
+        };
+        // Control records move the position too. A cluster with an origin has left the first level
+        // before its first command.
+        let has_no_command = self.position.offset == Offset::ZERO
+            || self.level == Level::FIRST && self.header.origin.is_some();
+        if !has_no_command && !self.is_unverified {
+            return Ok(());
+        }
+        let own = match self.own_origin {
+            Some(own) => own,
+            None => Origin::of_view(app, guarded(|| app.snapshot())?)?,
+        };
+        if own.items == 0 || own.is_known_to(&self.header) {
+            return Ok(());
+        }
+        let level = Level::new(LATEST_FORMAT, None);
+        let view = guarded(|| app.snapshot())?;
+        save(own.hash, view.into_records(level, &Header::default(), &Sessions::default()))
     }
 
     /// Checks a state that has applied nothing since it loaded a snapshot.

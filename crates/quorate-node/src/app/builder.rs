@@ -18,7 +18,9 @@ use super::join::{Membership, become_voter, must_join};
 use super::link::Link;
 use super::replicated::Inner;
 use super::sender::Sender;
-use super::{App, FormatError, LISTENER, Replicated, StartError, VoterPool, initial_state};
+use super::{
+    App, FormatError, LISTENER, Replicated, StartError, VoterPool, initial_state, replaced,
+};
 use crate::readiness::Readiness;
 use crate::{Node, NodeConfig};
 
@@ -197,6 +199,9 @@ impl<A: App> Builder<A> {
 
     /// If set, a snapshot whose [digest](App::digest) differs after the load is logged instead of
     /// stopping the node. **This accepts the loss of whatever the snapshot lacks.**
+    ///
+    /// It also lets a database replay a log although its initial state cannot be compared with the
+    /// first leader's. **Rows of its own then stay, on this node alone.**
     pub fn ignore_snapshot_digest(self, ignore_snapshot_digest: bool) -> Self {
         Builder { ignore_snapshot_digest, ..self }
     }
@@ -304,8 +309,8 @@ impl<A: App> Builder<A> {
         }
         machine.check_snapshots(self.scratch, self.ignore_snapshot_digest)?;
         let (directory, marker) = initial_state::adopt(directory, &mut machine)?;
-        let store_doubt =
-            initial_state::remember_doubt(&self.dir, &machine, link.status.subscribe());
+        let end_doubt = initial_state::remember_doubt(&self.dir, &machine);
+        machine.save_replaced_rows(replaced::saver(&directory));
         // `configure` can set the interval too.
         let is_scaled = self.snapshot_bytes.is_none()
             && config.snapshots.bytes_between == MIN_SNAPSHOT_INTERVAL_BYTES;
@@ -328,7 +333,7 @@ impl<A: App> Builder<A> {
         let sender =
             Sender::new(&link, &node, &core, &self.connector, reports, self.digest_interval);
         node.runtime.spawn(sender.run());
-        if let Some(task) = store_doubt {
+        if let Some(task) = end_doubt {
             node.runtime.spawn(task);
         }
         if let Some(marker) = marker {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorate_core::io::ElectionState;
 use quorate_core::message::{ControlRecord, KRaftVersion};
 use quorate_core::{Epoch, Offset, OffsetAndEpoch};
-use quorate_driver::app::{Machine, Reports};
+use quorate_driver::app::Machine;
 use quorate_driver::{Directory, StateMachine as _};
 use quorate_rpc::records::control_out;
 use quorate_storage::{LOG_DIR, RealFs, quorum_state};
@@ -27,7 +27,7 @@ pub(super) const POSITION: OffsetAndEpoch = OffsetAndEpoch { offset: Offset(1), 
 /// Exists while one of several first voters has data that is in no snapshot of its cluster.
 const MARKER_FILE: &str = "quorate-initial-state";
 const SNAPSHOT_BACKOFF: Duration = Duration::from_secs(10);
-/// Exists while the node has the warning `unverified-state`.
+/// Exists while the node has the warning `unverified-state`. Only release 0.1.5 creates it.
 const UNVERIFIED_FILE: &str = "quorate-unverified-state";
 const UNVERIFIED_POLL: Duration = Duration::from_millis(200);
 /// The first write of a cluster in memory waits at most this long for the view of the empty state.
@@ -107,34 +107,23 @@ pub(super) async fn snapshot_after_first_batch(
     drop(tokio::task::spawn_blocking(|| fs::remove_file(marker)).await);
 }
 
-/// Restores the warning `unverified-state` of a state on disk, and returns the task that stores it.
-/// The comparison cannot be repeated once that state has applied a command.
+/// Restores the warning `unverified-state` of a state on disk, and returns the task that removes its
+/// file. The comparison cannot be repeated once that state has applied a command.
 pub(super) fn remember_doubt<A: App>(
     dir: &Path,
     machine: &Machine<A>,
-    status: watch::Receiver<Status>,
 ) -> Option<impl Future<Output = ()> + use<A>> {
     let is_used = machine.resumes_at()?.offset > Offset::ZERO;
-    let reports = machine.reports();
-    reports.set_unverified(is_used && dir.join(UNVERIFIED_FILE).exists());
-    Some(store_doubt(dir.to_owned(), reports, status))
-}
-
-async fn store_doubt(dir: PathBuf, reports: Reports, mut status: watch::Receiver<Status>) {
-    // The batch that sets the format also has the first leader's initial state.
-    if status.wait_for(|status| status.format > 1).await.is_err() {
-        return;
-    }
     let marker = dir.join(UNVERIFIED_FILE);
-    if reports.is_unverified() {
-        let marker = marker.clone();
-        let create = move || File::create(marker).and_then(|_| File::open(dir)?.sync_all());
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(create).await {
-            tracing::warn!(%error, file = UNVERIFIED_FILE, "cannot store a warning for the next start");
+    if !marker.exists() {
+        return None;
+    }
+    let reports = machine.reports();
+    reports.set_unverified(is_used);
+    Some(async move {
+        while reports.is_unverified() {
+            tokio::time::sleep(UNVERIFIED_POLL).await;
         }
-    }
-    while reports.is_unverified() {
-        tokio::time::sleep(UNVERIFIED_POLL).await;
-    }
-    drop(tokio::task::spawn_blocking(|| fs::remove_file(marker)).await);
+        drop(tokio::task::spawn_blocking(|| fs::remove_file(marker)).await);
+    })
 }

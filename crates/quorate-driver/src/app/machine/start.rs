@@ -7,9 +7,9 @@ use quorate_core::OffsetAndEpoch;
 
 use super::{Machine, Update};
 use crate::app::error::guarded;
+use crate::app::history::with_failures;
 use crate::app::origin::Origin;
-use crate::app::{App, Context, Level, Scratch, StateError, record};
-use crate::lane::FAILURE_PREFIX;
+use crate::app::{App, Context, Level, Save, Scratch, StateError, record};
 
 #[doc(hidden)]
 impl<A: App> Machine<A> {
@@ -22,6 +22,11 @@ impl<A: App> Machine<A> {
         (self.state.scratch, self.state.ignores_digest) = (scratch, ignores_digest);
         let checked = self.state.shared.read(|app| self.state.check_digest(app));
         checked.unwrap_or(Ok(())).map_err(StateError::Open)
+    }
+
+    /// Sets where the rows of a database go before a snapshot of the cluster first replaces them.
+    pub fn save_replaced_rows(&mut self, save: Save) {
+        self.state.save = Some(save);
     }
 
     /// Limits the real time for which a first leader reads its initial state in memory. The
@@ -65,15 +70,7 @@ impl<A: App> Machine<A> {
         if self.state.level.format == 1 {
             self.state.level.change(self.reports.first_level());
         }
-        let mut records = self.records().into_iter().flatten();
-        std::iter::from_fn(move || match records.next()? {
-            record if record.is_empty() => {
-                let reason = records.next().unwrap_or_default();
-                let reason = reason.strip_prefix(FAILURE_PREFIX).unwrap_or_default();
-                Some(Err(String::from_utf8_lossy(reason).into_owned()))
-            }
-            record => Some(Ok(record)),
-        })
+        with_failures(self.records().into_iter().flatten())
     }
 
     /// Stores that the state equals the [`Machine::first_snapshot`], so that it never loads that.
