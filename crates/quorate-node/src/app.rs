@@ -17,6 +17,7 @@ mod recovery;
 mod replaced;
 mod replicated;
 mod reporter;
+mod rival;
 mod sender;
 mod session;
 mod status;

@@ -2,6 +2,7 @@
 //!
 //! A restore on several nodes makes each the only voter, and a sole voter sends no Raft requests.
 //! So it sends DescribeReplica to its bootstrap servers, which changes nothing on them.
+//! An application also does so before it starts; see `app/rival.rs`.
 
 use std::time::Duration;
 
@@ -37,11 +38,11 @@ impl Rivals {
             return;
         }
         loop {
-            let views = self.describe_peers().await;
+            let views = self.describe_peers().join_all().await;
             // Read this last, because a peer may have joined and become the leader meanwhile.
             let own = sole_voter(&handle).await;
             let message = own.as_ref().and_then(|own| {
-                let (at, rival) = views.iter().find(|(_, view)| is_rival(own, view))?;
+                let (at, rival) = views.iter().flatten().find(|(_, view)| is_rival(own, view))?;
                 Some(format!(
                     "node {} and node {} at {at} lead separate recoveries of one cluster. Keep the \
                      one that clients have used. Stop the other, move its directory and any other \
@@ -56,7 +57,8 @@ impl Rivals {
         }
     }
 
-    async fn describe_peers(&self) -> Vec<(Endpoint, DescribeReplicaResponse)> {
+    /// Sends the requests. A peer that does not respond in time has no result.
+    pub(crate) fn describe_peers(&self) -> JoinSet<Option<(Endpoint, DescribeReplicaResponse)>> {
         let probes = self.peers.iter().cloned().map(|at| {
             let (connector, timeout) = (self.connector.clone(), self.timeout);
             async move {
@@ -64,7 +66,7 @@ impl Rivals {
                 Some((at, connection.describe_replica().await.ok()?))
             }
         });
-        JoinSet::from_iter(probes).join_all().await.into_iter().flatten().collect()
+        JoinSet::from_iter(probes)
     }
 }
 
@@ -75,10 +77,14 @@ async fn sole_voter(handle: &Handle) -> Option<DescribeReplicaResponse> {
     (is_recovered && view.is_voter && view.voters.len() == 1).then_some(view)
 }
 
-/// A leader from before this node's recovery is no rival: it is the one that must stop.
 fn is_rival(own: &DescribeReplicaResponse, peer: &DescribeReplicaResponse) -> bool {
     peer.role == "leader"
         && peer.cluster_id == own.cluster_id
         && peer.directory_id != own.directory_id
-        && peer.log_end_offset > own.log_end_offset - RECOVERY_OFFSET_MARGIN / 2
+        && !precedes_recovery(peer, own.log_end_offset)
+}
+
+/// A node from before this node's recovery is no rival: it is the one that must stop.
+pub(crate) fn precedes_recovery(peer: &DescribeReplicaResponse, own_offset: i64) -> bool {
+    peer.log_end_offset <= own_offset - RECOVERY_OFFSET_MARGIN / 2
 }

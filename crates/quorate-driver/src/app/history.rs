@@ -14,6 +14,7 @@ use quorate_wire::batch::Batch;
 
 pub use self::truncation::{Truncation, TruncationError};
 use super::codec::take;
+use super::record::{Body, Record};
 use super::state::State;
 use super::{App, StateError};
 use crate::CommittedBatch;
@@ -51,6 +52,13 @@ pub fn end() -> Bytes {
 /// Whether a node with an [`App`] may have written this record of a log or a snapshot.
 pub fn is_app_record(record: &[u8]) -> bool {
     record.first() == Some(&MAGIC)
+}
+
+/// Whether this record of a log is a client's write. One that cannot be parsed may be.
+pub fn is_write(record: &[u8]) -> bool {
+    !Record::parse(record).is_ok_and(|record| {
+        matches!(record.body, Body::Level(_) | Body::Check | Body::Stamp(_) | Body::Origin(_))
+    })
 }
 
 /// Turns the two records with which a snapshot reports its failure into an error.

@@ -199,6 +199,10 @@ impl<A: App> Machine<A> {
         if forward.cluster != self.state.cluster {
             return Err(ErrorCode::INCONSISTENT_CLUSTER_ID);
         }
+        // The writer repeats the request.
+        if self.reports.is_starting() {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
         if self.forwarded.len() >= MAX_WRITERS {
             cx.resign();
         }

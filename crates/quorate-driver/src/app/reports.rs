@@ -67,6 +67,7 @@ struct Inner {
     /// Whether the directory was formatted for a new cluster, and nothing is applied yet.
     is_new: bool,
     is_unverified: bool,
+    is_starting: bool,
     digest: Option<Digest>,
     /// Whether the application has no digest.
     has_no_digest: bool,
@@ -98,6 +99,7 @@ impl Reports {
             level,
             is_new: false,
             is_unverified: false,
+            is_starting: false,
             digest: None,
             has_no_digest: false,
             is_changed_since_digest: true,
@@ -139,6 +141,16 @@ impl Reports {
     pub fn is_new_cluster(&self) -> bool {
         let inner = self.lock();
         inner.is_new && inner.max_format > 1
+    }
+
+    /// Whether this node refuses forwarded writes, because its start may still be refused.
+    pub fn is_starting(&self) -> bool {
+        self.lock().is_starting
+    }
+
+    /// Sets [`is_starting`](Reports::is_starting).
+    pub fn set_starting(&self, is_starting: bool) {
+        self.lock().is_starting = is_starting;
     }
 
     /// Whether an earlier release has let this node join with a state on disk that may have had rows

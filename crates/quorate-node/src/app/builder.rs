@@ -17,6 +17,7 @@ use super::error::parse_address;
 use super::join::{Membership, become_voter, must_join};
 use super::link::Link;
 use super::replicated::Inner;
+use super::rival::RivalCheck;
 use super::sender::Sender;
 use super::{
     App, FormatError, LISTENER, Replicated, StartError, VoterPool, initial_state, replaced,
@@ -258,6 +259,9 @@ impl<A: App> Builder<A> {
     /// Opens the directory and starts the node. `app` must be empty, unless it is
     /// [on disk](App::open). The call does not wait for a leader; writes and reads do.
     ///
+    /// Between a [`Recovery`](super::Recovery) and its first write, the call asks the peers twice for
+    /// [another recovery](StartError::OtherRecovery). A silent peer delays it by a few seconds.
+    ///
     /// # Errors
     /// See [`StartError`].
     pub async fn start(self, app: A) -> Result<Replicated<A>, StartError> {
@@ -311,6 +315,11 @@ impl<A: App> Builder<A> {
         let (directory, marker) = initial_state::adopt(directory, &mut machine)?;
         let end_doubt = initial_state::remember_doubt(&self.dir, &machine);
         machine.save_replaced_rows(replaced::saver(&directory));
+        let rival_check = RivalCheck::if_needed(&directory, &core, &self.connector)?;
+        if let Some(check) = &rival_check {
+            check.run()?;
+            reports.set_starting(true);
+        }
         // `configure` can set the interval too.
         let is_scaled = self.snapshot_bytes.is_none()
             && config.snapshots.bytes_between == MIN_SNAPSHOT_INTERVAL_BYTES;
@@ -330,6 +339,13 @@ impl<A: App> Builder<A> {
             builder = builder.listener_security(ListenerName::new(LISTENER), security);
         }
         let node = Arc::new(builder.start_service(machine)?);
+        // Two nodes that start together have missed each other so far. Now that this one listens,
+        // at least one of them finds the other.
+        if let Some(Err(error)) = rival_check.as_ref().map(RivalCheck::run) {
+            drop(quorate_admin::block_on(async { Ok(node.shutdown().await) }));
+            return Err(error);
+        }
+        reports.set_starting(false);
         let sender =
             Sender::new(&link, &node, &core, &self.connector, reports, self.digest_interval);
         node.runtime.spawn(sender.run());

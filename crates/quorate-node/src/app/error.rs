@@ -93,6 +93,19 @@ pub enum StartError {
         /// The peer's address, and the failure.
         reason: String,
     },
+    /// This node was [recovered](super::Recovery) and has no later write, and a peer is a voter of
+    /// another recovery of the cluster. Both would accept writes.
+    #[error(
+        "node {node} at {address} is a voter of another recovery of this cluster, and this node \
+         has no write since its own. Move this node's directory and any other state aside, and let \
+         it join with an empty directory. To keep this recovery instead, first stop the other nodes"
+    )]
+    OtherRecovery {
+        /// The peer's id.
+        node: i32,
+        /// Its address.
+        address: String,
+    },
 }
 
 /// The reason why a backup, a restore or a recovery has failed.
