@@ -6,7 +6,6 @@ use quorate_core::message::{
     CurrentLeader, ErrorCode, FetchOutcome, FetchRequest, FetchResponse, FetcherHighWatermark,
     Received, Unreachable,
 };
-use quorate_wire::batch::HEADER_LEN;
 use quorate_wire::message::{self as wire, Listener};
 use quorate_wire::{Records, Uuid};
 
@@ -27,7 +26,7 @@ const UNSAID: i64 = i64::MAX;
 /// The empty tagged field of a request that needs only the header of the first batch. Peers that do
 /// not know it skip it, and send the batch.
 const HEADER_ONLY_TAG: u32 = 31001;
-/// The tagged field of the response's partition that then has the header, in place of records.
+/// The tagged field of the response's partition that then has the header and its checksum, in place of records.
 const HEADER_TAG: u32 = 31000;
 
 pub(crate) fn request_in(
@@ -146,7 +145,7 @@ pub(crate) fn response_out<R>(
     match response.outcome {
         FetchOutcome::Records(_) if header_only => {
             if let Some(batch) = records.first() {
-                partition.unknown.push(HEADER_TAG, batch.slice(..HEADER_LEN));
+                partition.unknown.push(HEADER_TAG, records::header_out(batch));
             }
         }
         FetchOutcome::Records(_) => partition.records = Some(Records(records)),

@@ -8,6 +8,7 @@ use quorate_core::voters::{Voter, VoterSet};
 use quorate_wire::batch::{
     BatchError, BatchHeader, HEADER_LEN, batches, control_records, encode_control, encode_data,
 };
+use quorate_wire::crc::crc32c;
 use quorate_wire::{EncodeError, batch, control as wire};
 
 use crate::alter_quorum::{target_in, target_out};
@@ -64,9 +65,19 @@ pub fn check(bytes: Bytes) -> Received {
     }
 }
 
-/// Validates a batch header that has arrived without its records. A part of a header would match
-/// other batches too, so it is rejected.
+/// Returns a batch's header and a checksum of it. The batch's own checksum needs the records.
+pub(crate) fn header_out(batch: &Bytes) -> Bytes {
+    let header = &batch[..HEADER_LEN];
+    [header, &crc32c(header).to_be_bytes()].concat().into()
+}
+
+/// Validates the result of [`header_out`]. A damaged header would pass for proof of another history,
+/// and a part of one would match other batches too, so both are rejected.
 pub(crate) fn check_header(bytes: &Bytes) -> Received {
+    if bytes.len() < HEADER_LEN || *bytes != header_out(bytes) {
+        let rejected = Some("batch header: the checksum does not match".to_owned());
+        return Received { rejected, ..Received::default() };
+    }
     match BatchHeader::parse(bytes) {
         Ok(parsed) => {
             let base = Offset(parsed.base_offset);

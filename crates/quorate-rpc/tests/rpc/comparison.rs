@@ -107,15 +107,22 @@ fn a_leader_that_skips_the_tag_sees_an_ordinary_request() {
 }
 
 #[test]
-fn a_part_of_a_header_is_no_evidence() {
-    let batch = large_batch();
-    let valid = serve(request(true, 18), vec![batch.clone()]);
-    for len in 0..HEADER_LEN {
+fn a_damaged_header_or_a_part_of_one_is_no_evidence() {
+    let valid = serve(request(true, 18), vec![large_batch()]);
+    let response: wire::FetchResponse = decode_answer(ApiKey::Fetch, 18, valid.clone()).unwrap();
+    let field = response.responses[0].partitions[0].unknown.get(31000).unwrap();
+    let parts = (0..field.len()).map(|len| field.slice(..len));
+    let flipped = (0..field.len()).map(|position| {
+        let mut bytes = field.to_vec();
+        bytes[position] ^= 1;
+        Bytes::from(bytes)
+    });
+    for damaged in parts.chain(flipped) {
         let mut response: wire::FetchResponse =
             decode_answer(ApiKey::Fetch, 18, valid.clone()).unwrap();
         let tags = &mut response.responses[0].partitions[0].unknown;
         *tags = UnknownTags::default();
-        tags.push(31000, batch.slice(..len));
+        tags.push(31000, damaged);
         let slices = frame::encode_response(ApiKey::Fetch, 18, 7, &response).unwrap();
         let received = receive(without_size(&slices), 18);
         assert!(received.header.is_none() && received.rejected.is_some(), "{received:?}");
