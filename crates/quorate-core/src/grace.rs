@@ -49,9 +49,10 @@ impl Replica {
         matches!(&self.role, Role::Follower(role) if role.grace == Grace::Running)
     }
 
-    /// Long enough for a new connection, a comparison and a Fetch. It is also the time by which a
-    /// leader that serves no Fetch is replaced later.
+    /// The time for a new connection, a comparison and a Fetch, which grows with the measured delays.
+    /// It is also the time by which a leader that serves no Fetch is replaced later.
     pub(crate) fn grace_period(&self) -> Duration {
-        self.config.fetch_timeout / 4
+        let fetch_timeout = self.config.fetch_timeout;
+        (self.delay_unit() * 2).clamp(fetch_timeout / 4, fetch_timeout)
     }
 }
