@@ -148,6 +148,7 @@ impl Replica {
             self.raise_leader_has_own_id(cx.now);
         }
         let was_comparing = self.comparison().is_some();
+        let was_empty_voter = self.is_empty_voter();
         match self.check_response(cx, from, response.error, &response.current) {
             Handled::Continue => {}
             handled => return handled,
@@ -168,6 +169,11 @@ impl Replica {
             return self.compare_committed(cx, &response);
         } else if is_comparing {
             // This response has revealed the leader, whose records must wait for the comparison.
+            return Handled::Done;
+        }
+        if was_empty_voter {
+            // This response has revealed the leader. The node may now reopen its directory under
+            // another id, which a download would hold up.
             return Handled::Done;
         }
         if self.list_change.is_some() {
