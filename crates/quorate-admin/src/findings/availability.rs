@@ -1,12 +1,13 @@
 //! Voters that are down, and a missing leader, where no other finding explains them.
 
+use quorate_core::repair::EMPTY_VOTER;
 use quorate_core::wording::term;
 use quorate_wire::message::DescribedVoter;
 
 use super::links::Links;
 use super::{Finding, FindingKind, Severity};
 use crate::survey::Absence;
-use crate::{Endpoint, join_ids};
+use crate::{Endpoint, Survey, join_ids};
 
 pub(super) fn add(links: &Links<'_>, findings: &mut Vec<Finding>) {
     use FindingKind::*;
@@ -90,6 +91,14 @@ fn majority_down(
     Finding::new(FindingKind::MajorityDown, -1, &cause, &step)
 }
 
+/// Whether an empty voter waits for the others, and no Quorate node has records.
+fn may_be_new(survey: &Survey) -> bool {
+    let diagnostics = survey.views().filter_map(|(_, view)| view.diagnostics());
+    let mut alarms = diagnostics.flat_map(|diagnostics| diagnostics.alarms);
+    survey.views().all(|(_, view)| view.log_end_offset == 0)
+        && alarms.any(|alarm| alarm.message.contains(EMPTY_VOTER))
+}
+
 fn no_leader(links: &Links<'_>, has_repair: bool) -> Finding {
     let survey = links.survey;
     let (cause, step) = if survey.views().next().is_none() {
@@ -106,7 +115,7 @@ fn no_leader(links: &Links<'_>, has_repair: bool) -> Finding {
             ),
             "Start the voters that are stopped, and read the logs of the others",
         )
-    } else if has_repair && survey.views().all(|(_, view)| view.log_end_offset == 0) {
+    } else if may_be_new(survey) {
         (
             "there is no leader, and an empty voter does not vote before it knows that the cluster \
              is new"

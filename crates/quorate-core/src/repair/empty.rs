@@ -8,7 +8,7 @@
 
 use core::fmt;
 
-use super::{Loss, RepairStatus, list, recovery_step};
+use super::{EMPTY_VOTER, Loss, RepairStatus, list, recovery_step};
 use crate::guard::Permission;
 use crate::ids::{Epoch, NodeId, Offset};
 use crate::message::{ErrorCode, Request, VoteRequest, VoteResponse};
@@ -128,7 +128,7 @@ impl Replica {
 impl RepairStatus {
     /// Names the voters that an empty voter waits for, and the next step.
     pub(super) fn describe_empty_voter(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("empty and not voting: ")?;
+        write!(f, "{EMPTY_VOTER}: ")?;
         let needed = list(&self.needed_voters);
         if !self.used_voters.is_empty() {
             write!(
@@ -168,7 +168,9 @@ impl RepairStatus {
                 "stop each running voter in turn, run `quorate log repair FILE --accept-loss \
                  --lost-voter {flag_value}`, and start it again"
             ),
-            "format the other nodes again, without those voters".into(),
+            "move the directories of all running nodes aside, and start them with a list that \
+             lacks those voters"
+                .into(),
         );
         write!(f, ". Only if this cluster has never run, you can do without them: {step}")
     }

@@ -24,7 +24,8 @@ Create a cluster with one controller, to which you can add others:
 A replacement disk, or a new node of an existing cluster, needs --no-initial-controllers:
   quorate format -t CLUSTER-ID -c controller.properties --no-initial-controllers
 In a static quorum (controller.quorum.voters), a replacement disk needs --repair instead.
-Never repeat --standalone on a replacement disk: the node would create a second cluster.
+Never repeat --standalone or --initial-controllers on a replacement disk: the first
+creates a second cluster, and the second can lose metadata if the old disk returns.
 
 If the quorum includes Kafka 3.9 to 4.3, use --layout 4.0 on every node. Those releases
 lose the initial features and users of layout 4.4. Kafka 4.4 reads both layouts.

@@ -131,3 +131,12 @@ fn an_empty_voter_of_another_cluster_does_not_count_as_empty() {
     cluster.start(3).unwrap();
     cluster.wait_for_voters().unwrap();
 }
+
+#[test]
+fn voters_that_all_replace_a_disk_are_not_taken_for_a_new_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = three_controllers(&dir).static_voters(true).format_args(vec!["--repair".into()]);
+    let cluster = builder.start().unwrap();
+    wait_until("the advice", || doctor(&cluster).contains("too few intact voters are left"));
+    assert!(!doctor(&cluster).contains("--lost-voter"));
+}
