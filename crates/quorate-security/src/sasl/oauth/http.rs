@@ -59,7 +59,12 @@ impl Http {
     fn body(&self, response: Result<Response<Body>, Error>) -> Result<Secret, LoginError> {
         // The query is left out, because it can hold a secret.
         let authority = self.uri.authority().map_or("", |authority| authority.as_str());
-        let name = format!("{authority}{}", self.uri.path());
+        // A slash in a password moves its parts into the authority and the path.
+        let name = if self.uri.to_string().contains('@') {
+            "the identity provider".to_owned()
+        } else {
+            format!("{authority}{}", self.uri.path())
+        };
         let failed = |error| LoginError::retriable(format!("request to {name} failed: {error}"));
         let mut response = response.map_err(failed)?;
         let status = response.status();
