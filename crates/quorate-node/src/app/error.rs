@@ -98,7 +98,8 @@ pub enum StartError {
     #[error(
         "node {node} at {address} is a voter of another recovery of this cluster, and this node \
          has no write since its own. Move this node's directory and any other state aside, and let \
-         it join with an empty directory. To keep this recovery instead, first stop the other nodes"
+         it join with an empty directory. To keep this recovery instead, first stop the other nodes. If \
+         both nodes have failed to start, start only one of them again"
     )]
     OtherRecovery {
         /// The peer's id.
