@@ -28,7 +28,7 @@ const FETCH_VERSION: i16 = 12;
 const LOCAL_COPY: i32 = -3;
 const OFFSET_MOVED_TO_TIERED_STORAGE: ErrorCode = ErrorCode(109);
 
-/// The epoch of a log without records.
+/// The epoch of a log that ends at offset 0. It ranks below every other epoch.
 pub const NO_EPOCH: i32 = -1;
 
 /// A topic name and a partition index.
@@ -135,10 +135,8 @@ fn last_epoch(response: FetchResponse) -> Reported<Option<i32>> {
     };
     match ErrorCode(data.error_code) {
         ErrorCode::NONE => {}
-        // Retention has deleted all records.
-        ErrorCode::OFFSET_OUT_OF_RANGE => return Ok(Some(NO_EPOCH)),
-        // The records exist, but none of them is local.
-        OFFSET_MOVED_TO_TIERED_STORAGE => return Ok(None),
+        // The last record is deleted, or is not local. That says nothing about its epoch.
+        ErrorCode::OFFSET_OUT_OF_RANGE | OFFSET_MOVED_TO_TIERED_STORAGE => return Ok(None),
         code => return Err(Refusal::Error(code)),
     }
     let records = data.records.unwrap_or_default().into_bytes();
@@ -190,7 +188,7 @@ mod tests {
         assert_eq!(last_epoch(empty(0)), Err(Refusal::Incomplete));
         for (error_code, expected) in [
             (0, Ok(None)),
-            (1, Ok(Some(NO_EPOCH))),
+            (1, Ok(None)),
             (109, Ok(None)),
             (56, Err(Refusal::Error(ErrorCode::KAFKA_STORAGE_ERROR))),
         ] {

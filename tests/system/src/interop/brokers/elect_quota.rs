@@ -1,5 +1,7 @@
-//! `quorate topic elect` under a consumer quota, with tiered partitions and a shared address.
+//! `quorate topic elect` under a consumer quota, with tiered and emptied partitions and a shared
+//! address.
 
+use std::fs;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
@@ -17,6 +19,8 @@ const PARTITIONS: usize = 20;
 const BATCH_BYTES: usize = 700_000;
 const TIERING: [(&str, &str); 3] =
     [("remote.storage.enable", "true"), ("local.retention.ms", "1"), ("segment.ms", "1")];
+const DELETION: &str =
+    r#"{"version": 1, "partitions": [{"topic": "emptied", "partition": 0, "offset": 2}]}"#;
 
 pub(super) fn check(stage: &Stage, release: &Release) -> Result<String> {
     let builder = stage.builder().properties(NO_SNAPSHOTS).properties(REMOTE_STORAGE);
@@ -48,6 +52,11 @@ pub(super) fn check(stage: &Stage, release: &Release) -> Result<String> {
         ensure!(is_elected && has_chosen && printed.contains("epoch not known"), "{printed}");
         Ok(printed)
     })?;
+    stage.step("a partition whose newer copy has deleted its records", || {
+        let (is_elected, printed) = elect("emptied --give-up 13")?;
+        ensure!(is_elected && printed.contains("emptied-0: elect broker 12"), "{printed}");
+        Ok(printed)
+    })?;
     set_quota(1000)?;
     stage.step("a quota that never allows a batch", || {
         let (is_elected, printed) = elect("large --give-up 11,12,13")?;
@@ -72,14 +81,21 @@ pub(super) fn check(stage: &Stage, release: &Release) -> Result<String> {
 fn lose_brokers(cluster: &mut KafkaCluster) -> Result<String> {
     create_assigned(cluster, "large", std::iter::repeat_n(BROKERS.to_vec(), PARTITIONS))?;
     create_topic(cluster, "tiered", 1, &BROKERS)?;
+    create_topic(cluster, "emptied", 1, &BROKERS)?;
     configure_topic(cluster, "tiered", &TIERING)?;
     let large = ["x".repeat(BATCH_BYTES)];
     for id in BROKERS {
         for partition in 0..PARTITIONS {
             kcat::produce(cluster, "large", &large, &["-p", &partition.to_string()])?;
         }
-        kcat::produce(cluster, "tiered", &["message".to_owned()], &[])?;
+        for topic in ["tiered", "emptied"] {
+            kcat::produce(cluster, topic, &["message".to_owned()], &[])?;
+        }
         if id == 12 {
+            let offsets = cluster.dir().join("offsets.json");
+            fs::write(&offsets, DELETION)?;
+            let line = format!("kafka-delete-records --offset-json-file {}", offsets.display());
+            cluster.tools().succeeds(&line, &["low_watermark: 2"])?;
             let directory = cluster.node(id)?.data().join("tiered-0");
             wait_for("the deletion of the local records", 2 * TIMEOUT, || {
                 let is_local = |offset: u8| directory.join(format!("{offset:020}.log")).exists();
