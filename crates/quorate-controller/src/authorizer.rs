@@ -3,7 +3,6 @@
 //! The apply thread publishes the committed ACLs here. The listeners read them for the APIs of the
 //! Raft layer, and the controller for its own.
 
-pub(crate) mod hosts;
 mod log;
 mod rules;
 
@@ -122,7 +121,6 @@ impl StandardAuthorizer {
             return Decision::allowed("super user");
         }
         let Some(acls) = &client.acls else { return Decision::denied(NOT_LOADED) };
-        let host = hosts::Host::new(client.context.address);
         let mut patterns = acls.covering(resource.code(), resource.name()).peekable();
         let mut decision = match self.allows_without_acls && patterns.peek().is_none() {
             true => Decision::allowed("the resource has no ACL"),
@@ -131,7 +129,7 @@ impl StandardAuthorizer {
         for pattern in patterns {
             let own = acls.of_pattern(pattern, Some(&client.principal));
             for acl in own.chain(acls.of_pattern(pattern, Some("User:*"))) {
-                if operation.is_covered_by(acl) && host.matches(&acl.host) {
+                if operation.is_covered_by(acl) && acl.covers(client.context.address) {
                     if acl.permission_type != Acl::ALLOW {
                         return Decision { acl: Some(acl), ..Decision::denied("an ACL denies it") };
                     }

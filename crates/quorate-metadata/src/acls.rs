@@ -1,5 +1,8 @@
 //! The ACLs, indexed by resource pattern and principal.
 
+mod hosts;
+
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::{fmt, iter};
 
@@ -7,6 +10,8 @@ use bytes::Bytes;
 use quorate_wire::Uuid;
 use quorate_wire::metadata::{AccessControlEntryRecord, MetadataRecord};
 
+use self::hosts::Hosts;
+pub use self::hosts::parse_cidr_block;
 use crate::tree::Map;
 
 /// The resources to which an ACL applies (KIP-290): resource type, pattern type and name.
@@ -32,6 +37,8 @@ pub struct Acl {
     pub permission_type: i8,
     /// The id of the record.
     pub id: Uuid,
+    /// The meaning of `host`. Filters and comparisons of ACLs use the text.
+    hosts: Hosts,
 }
 
 impl Acl {
@@ -48,6 +55,11 @@ impl Acl {
     pub fn pattern(&self) -> AclPattern<'_> {
         (self.resource_type, self.pattern_type, &self.resource_name)
     }
+
+    /// Whether the ACL's host covers a client's address.
+    pub fn covers(&self, client: IpAddr) -> bool {
+        self.hosts.contains(client)
+    }
 }
 
 impl From<AccessControlEntryRecord> for Acl {
@@ -57,6 +69,7 @@ impl From<AccessControlEntryRecord> for Acl {
             pattern_type: record.pattern_type,
             resource_name: record.resource_name,
             principal: record.principal,
+            hosts: Hosts::parse(&record.host),
             host: record.host,
             operation: record.operation,
             permission_type: record.permission_type,

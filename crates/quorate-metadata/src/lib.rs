@@ -104,7 +104,7 @@ mod transaction;
 mod tree;
 mod versions;
 
-pub use acls::{Acl, AclPattern, Acls};
+pub use acls::{Acl, AclPattern, Acls, parse_cidr_block};
 pub use bootstrap::BootstrapRecords;
 pub use broker::Broker;
 pub use credentials::Credentials;

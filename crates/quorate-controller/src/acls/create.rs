@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_metadata::{Acl, MetadataVersion};
+use quorate_metadata::{Acl, MetadataVersion, parse_cidr_block};
 use quorate_wire::message::{
     AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse,
 };
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::activation::Role;
 use crate::audit::{acl_text, audit};
-use crate::authorizer::{Resource, hosts};
+use crate::authorizer::Resource;
 use crate::error::{ApiError, code};
 use crate::records::Records;
 use crate::request::Responder;
@@ -115,7 +115,7 @@ fn check(acl: &AclCreation, version: MetadataVersion) -> Result<(), ApiError> {
                 "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
             return Err(ApiError::new(code::UNSUPPORTED_VERSION, message));
         }
-        if let Err(reason) = hosts::parse_block(host) {
+        if let Err(reason) = parse_cidr_block(host) {
             return invalid(&format!("Invalid CIDR notation '{host}': {reason}"));
         }
     }

@@ -94,6 +94,52 @@ fn forwarded_requests_are_decided_for_the_clients_principal_and_address() {
 }
 
 #[test]
+fn an_acl_matches_an_address_in_every_spelling_and_never_by_a_name() {
+    const V4: &str = "10.0.0.1";
+    const V6: &str = "2001:db8::7";
+    let matching = [
+        (V6, "2001:db8::7 2001:DB8:0::0:7 2001:0db8:0000:0000:0000:0000:0000:0007 2001:db8::00007"),
+        (V6, "2001:db8::7%eth0 2001:db8::7%a_1.b-2 2001:db8::0.0.0.07 2001:00db8::/32"),
+        (V4, "010.0.0.1 0010.00.000.00000001 ::ffff:10.0.0.1 ::FFFF:a00:1 ::ffff:010.0.0.1%1"),
+        ("::ffff:10.0.0.1", "10.0.0.1 0:0:0:0:0:ffff:a00:1"),
+        ("::a00:1", "::010.0.0.1"),
+    ];
+    let others = [
+        (V6, "2001:db8::8 [2001:db8::7] 2001:db8::7% 2001:db8::7%%2 2001:db8:::7 2001:db8::+7"),
+        (V4, "10.1 10.0.1 167772161 0xa.0.0.1 012.0.0.1 +10.0.0.1 10.0.0.1. 10.0.0.1%eth0"),
+        (V4, "266.0.0.1 10..0.1 ::10.0.0.1 ::ffff:0010.000.000.001 ::ffff:10.1"),
+        ("127.0.0.1", "localhost ::1"),
+    ];
+    for (cases, matches) in [(&matching[..], true), (&others[..], false)] {
+        for &(address, hosts) in cases {
+            let is_allowed = |acls: &[&str]| {
+                let mut harness = secured(&[]);
+                assert!(add(&mut harness, acls).iter().all(|result| result == "0"), "{acls:?}");
+                let client = Client { address, ..user("app") };
+                client.call(&mut harness, &edits(32, "g", &[])).responses[0].error_code == NONE
+            };
+            for host in hosts.split(' ') {
+                let allowing = format!("3 g 3 User:app {host} 2 3");
+                assert_eq!(is_allowed(&[&allowing]), matches, "ALLOW {host} for {address}");
+                let denying = format!("3 g 3 User:app {host} 2 2");
+                let is_denied = !is_allowed(&["3 g 3 User:app * 2 3", &denying]);
+                assert_eq!(is_denied, matches, "DENY {host} for {address}");
+            }
+        }
+    }
+}
+
+#[test]
+fn two_spellings_of_an_address_are_two_acls() {
+    let mut harness = secured(&[]);
+    add(&mut harness, ["3 g 3 User:app ::1 2 2", "3 g 3 User:app 0::01 2 2"]);
+    let by_host = DeleteAclsFilter { host_filter: Some("::1".into()), ..filter(1, None) };
+    remove(&mut harness, vec![by_host]);
+    let state = harness.state();
+    assert_eq!(Vec::from_iter(state.acls().iter().map(|acl| &acl.host)), ["0::01"]);
+}
+
+#[test]
 fn only_committed_acls_count_and_a_denial_implies_no_other() {
     let mut h = secured(&[]);
     let acls = ["4 kafka-cluster 3 User:app * 2 3", "4 kafka-cluster 3 User:app * 7 2"];
