@@ -10,7 +10,7 @@ use quorate_wire::message::{
 };
 use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
 
-use super::change::{self, Edit, Mode, SET};
+use super::change::{self, DELETE, Edit, Mode, SET};
 use super::resource::{ResourceType, Target, invalid_request};
 use super::schema::MIN_INSYNC_REPLICAS;
 use super::{flags, loggers};
@@ -163,7 +163,9 @@ fn screen<'a, R: Alteration>(turn: &Turn<'_, '_>, access: &Access, request: &'a 
             (_, ResourceType::Logger) => {
                 Err(invalid_request("Unexpected resource type BROKER_LOGGER."))
             }
-            (Some(edits), _) => authorize::<R>(turn, access, target, &edits).map(|()| edits),
+            (Some(edits), _) => authorize::<R>(turn, access, target, &edits)
+                .and_then(|()| check_values::<R>(&edits))
+                .map(|()| edits),
         };
         match edits {
             Ok(edits) => screened.changes.push((target, edits)),
@@ -171,6 +173,16 @@ fn screen<'a, R: Alteration>(turn: &Turn<'_, '_>, access: &Access, request: &'a 
         }
     }
     screened
+}
+
+/// Differs from Kafka 4.4, whose controller deletes a config that is set to null (KAFKA-21785).
+/// AlterConfigs deletes every config without a value by design.
+fn check_values<R: Alteration>(edits: &[Edit<'_>]) -> Result<(), ApiError> {
+    if R::REPLACES_ALL {
+        return Ok(());
+    }
+    let mut with_values = edits.iter().filter(|edit| edit.operation != DELETE);
+    with_values.try_for_each(|edit| edit.required_value().map(drop))
 }
 
 /// Quorate's own configs elect leaders and move partitions, so they also need those permissions.

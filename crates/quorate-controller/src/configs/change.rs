@@ -99,6 +99,12 @@ pub(super) fn plan<'a>(
 }
 
 impl<'a> Edit<'a> {
+    /// The value of an operation that needs one.
+    pub(super) fn required_value(self) -> Result<&'a str, ApiError> {
+        let name = self.name;
+        self.value.ok_or_else(|| invalid_request(format!("Null value not supported for : {name}")))
+    }
+
     fn apply(
         self,
         kind: ResourceType,
@@ -110,7 +116,7 @@ impl<'a> Edit<'a> {
             DELETE => return Ok(None),
             APPEND => "APPEND",
             SUBTRACT => "SUBTRACT",
-            // A Java controller resigns here, and for the null value below.
+            // A Java controller resigns here.
             _ => return Err(invalid_request(format!("Unknown operations type {operation}"))),
         };
         let has_lists = matches!(kind, ResourceType::Topic | ResourceType::Broker);
@@ -118,8 +124,7 @@ impl<'a> Edit<'a> {
         let entry = entry.ok_or_else(|| {
             invalid_config(format!("Can't {verb} to key {name} because its type is not LIST."))
         })?;
-        let value = value
-            .ok_or_else(|| invalid_request(format!("Null value not supported for : {name}")))?;
+        let value = self.required_value()?;
 
         let old = old.or(entry.default).unwrap_or_default();
         let mut items: Vec<_> = old.split(',').filter(|item| !item.is_empty()).collect();

@@ -60,6 +60,54 @@ fn with_topic() -> Harness {
 }
 
 #[test]
+fn only_a_deletion_may_have_a_null_value() {
+    let with_null = |list: &[&str]| {
+        let mut request = edits(2, "t", list);
+        request.resources[0].configs[0].value = None;
+        request
+    };
+    let mut harness = with_topic();
+    for list in [
+        &["flush.ms="][..],
+        &["flush.ms=", "flush.ms=6"],
+        &["retention.ms=", "flush.ms=6"],
+        &["cleanup.policy+"],
+        &["cleanup.policy-"],
+    ] {
+        let [result] = harness.call(&with_null(list)).responses.try_into().unwrap();
+        let refusal = outcome(result.error_code, &result.error_message);
+        let key = list[0].trim_end_matches(['=', '+', '-']);
+        assert_eq!(refusal, format!("42 Null value not supported for : {key}"));
+    }
+    assert_eq!(harness.take_records(), []);
+
+    let mut mixed = with_null(&["flush.ms="]);
+    mixed.resources.extend(edits(4, "", &["log.retention.ms=7"]).resources);
+    let codes = harness.call(&mixed).responses.into_iter().map(|result| result.error_code);
+    assert_eq!(Vec::from_iter(codes), [INVALID_REQUEST, NONE]);
+    assert_eq!(harness.state().config(2, "t", "flush.ms"), Some("5"));
+    assert_eq!(harness.state().config(4, "", "log.retention.ms"), Some("7"));
+
+    assert_eq!(harness.call(&with_null(&["flush.ms!"])).responses[0].error_code, NONE);
+    assert_eq!(harness.state().config(2, "t", "flush.ms"), None);
+}
+
+#[test]
+fn a_null_value_in_the_legacy_api_is_like_an_omitted_key() {
+    let mut harness = with_topic();
+    let config = AlterableConfig { name: "flush.ms".into(), value: None, ..Default::default() };
+    let resource = AlterConfigsResource {
+        resource_type: 2,
+        resource_name: "t".into(),
+        configs: vec![config],
+        ..Default::default()
+    };
+    let request = AlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    assert_eq!(harness.call(&request).responses[0].error_code, NONE);
+    assert_eq!(harness.state().config(2, "t", "flush.ms"), None);
+}
+
+#[test]
 fn an_internal_config_is_described_as_it_was_written() {
     let mut h = cluster();
     for (key, shown) in
