@@ -111,9 +111,13 @@ fn validate<'a>(
         return Err(ApiError::new(code::INVALID_REPLICA_ASSIGNMENT, message));
     }
     quota.charge(additional)?;
-    // As in Kafka, this counts the replicas that a reassignment is adding and removing.
+    // Differs from Kafka, which also counts the replicas that a reassignment is removing
+    // (KAFKA-21489). The new partitions would keep those additional replicas.
     let first = latest.topic_partitions(topic.id()).next();
-    let Some(replication_factor @ 1..) = first.map(|partition| partition.replicas().len()) else {
+    let staying = first.map(|partition| {
+        partition.replicas().iter().filter(|id| !partition.removing_replicas().contains(id)).count()
+    });
+    let Some(replication_factor @ 1..) = staying else {
         return Err(ApiError::bare(code::UNKNOWN_SERVER_ERROR));
     };
     Ok((topic.id(), assigner.extension(requested, current, replication_factor)?))

@@ -23,6 +23,23 @@ fn new_partitions_follow_the_existing_ones_with_their_replication_factor() {
 }
 
 #[test]
+fn new_partitions_get_the_replication_factor_that_a_move_in_progress_leads_to() {
+    for target in [&[1, 3][..], &[3], &[1, 2, 3]] {
+        let mut harness = cluster();
+        let id = create(&mut harness, assigned("t", &[(0, &[1, 2])])).topic_id;
+        harness.call(&reassignment("t", &[(0, Some(target))]));
+        assert_eq!(harness.state().topic_partitions(id).next().unwrap().replicas().len(), 3);
+
+        for request in [growth("t", 2, None), growth("t", 3, Some(&[target]))] {
+            assert_eq!(harness.call(&request).results[0].error_code, NONE, "{target:?}");
+        }
+        let state = harness.state();
+        let added = state.topic_partitions(id).skip(1).map(|partition| partition.replicas().len());
+        assert_eq!(Vec::from_iter(added), [target.len(); 2]);
+    }
+}
+
+#[test]
 fn invalid_entries_get_kafkas_errors_and_write_nothing() {
     let mut h = cluster();
     create(&mut h, topic("t", 2, 1));
