@@ -2,7 +2,8 @@
 //!
 //! A new leader aborts a transaction that its predecessor left open (KIP-868). If the log has no
 //! `metadata.version`, it then appends the bootstrap records. It decides this after applying all
-//! earlier epochs, so the records take effect once. It becomes active when they are committed.
+//! earlier epochs, so the records take effect once. Last, it withdraws the [`FalseClaims`] that it
+//! has inherited. It becomes active when all these records are committed.
 //!
 //! A leader without a usable image fails requests, and resigns so that another voter can take over.
 
@@ -20,6 +21,7 @@ use crate::active::Active;
 use crate::error::{ApiError, code};
 use crate::features::UnsupportedLevel;
 use crate::kafka3;
+use crate::partitions::FalseClaims;
 use crate::turn::Turn;
 
 const MIN_HANDOVER_DELAY: Duration = Duration::from_secs(1);
@@ -93,6 +95,7 @@ pub(crate) struct Activation {
     pub(crate) bootstrap: Result<BootstrapRecords, String>,
     /// The verdict on the last committed state that could be replayed.
     pub(crate) unsupported: Option<UnsupportedLevel>,
+    pub(crate) false_claims: FalseClaims,
     handover_delay: Duration,
     last_handover: Instant,
 }
@@ -102,6 +105,7 @@ impl Activation {
         Activation {
             bootstrap: Err("the metadata directory has none".to_owned()),
             unsupported: None,
+            false_claims: FalseClaims::default(),
             handover_delay: Duration::ZERO,
             last_handover: Instant::default(),
         }
@@ -112,11 +116,13 @@ impl Activation {
         if let Some(level) = self.unsupported.clone() {
             return self.hand_over(turn.config, turn.now(), &level.reason);
         }
-        match self.append_records(turn) {
+        let appended = self
+            .append_records(turn)
+            .map_err(|reason| format!("cannot bootstrap: {reason}"))
+            .and_then(|last| Ok(self.append_corrections(turn)?.or(last)));
+        match appended {
             Ok(last) => Role::Activating { last, end: last.is_none().then_some(Offset::ZERO) },
-            Err(reason) => {
-                self.hand_over(turn.config, turn.now(), &format!("cannot bootstrap: {reason}"))
-            }
+            Err(reason) => self.hand_over(turn.config, turn.now(), &reason),
         }
     }
 
@@ -141,6 +147,8 @@ impl Activation {
                  write to ZooKeeper; finish the migration with Kafka 3.9 controllers"
             );
         }
+        // The corrections are committed. `observe` does not see the ISRs that this leader writes.
+        self.false_claims = FalseClaims::default();
         Role::Active(Box::new(Active::new(turn)))
     }
 
@@ -195,6 +203,23 @@ impl Activation {
             last = turn.append_atomic(batch).map_err(|error| error.message.unwrap_or_default())?;
         }
         Ok(last)
+    }
+
+    fn append_corrections(&self, turn: &mut Turn<'_, '_>) -> Result<Option<Ticket>, String> {
+        // Such a leader hands over when its activation ends, and must not change partitions.
+        if self.check_image(turn.image).is_err()
+            || kafka3::needs_zookeeper(turn.config, turn.latest())
+        {
+            return Ok(None);
+        }
+        let records = self.false_claims.corrections(turn.latest());
+        if records.is_empty() {
+            return Ok(None);
+        }
+        turn.append(records).map_err(|error| {
+            let reason = error.message.unwrap_or_default();
+            format!("cannot remove incomplete replicas from the leader candidates: {reason}")
+        })
     }
 
     /// Schedules the resignation. The delay grows each time, because every voter may be in the same

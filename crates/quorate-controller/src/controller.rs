@@ -18,6 +18,7 @@ use crate::controllers::Registrar;
 use crate::features::UnsupportedLevel;
 use crate::monitor::{BrokerMonitor, Monitor};
 use crate::overview::{Overview, Reporter};
+use crate::partitions::FalseClaims;
 use crate::request::Requests;
 use crate::turn::Turn;
 use crate::{
@@ -367,7 +368,10 @@ impl StateMachine for Controller {
             let end = OffsetAndEpoch::new(batch.end_offset(), batch.epoch());
             self.requests.counters.applied_timestamp_ms = Some(batch.timestamp());
             self.requests.health.elections.on_batch(batch.epoch(), batch.timestamp());
-            let result = self.image.apply(end, batch.records());
+            let claims = &mut self.activation.false_claims;
+            let result = self.image.apply_observed(end, batch.records(), |before, record| {
+                claims.observe(before, record);
+            });
             let shutdowns = &mut self.requests.health.incidents.shutdowns;
             shutdowns.on_batch(self.image.latest(), batch.timestamp());
             self.on_replayed(end, result);
@@ -379,6 +383,8 @@ impl StateMachine for Controller {
     fn load(&mut self, snapshot: &mut SnapshotReader<'_>) {
         let id = snapshot.id();
         self.requests.census.restart();
+        // A noted replica may have been in sync in the records that the snapshot replaces.
+        self.activation.false_claims = FalseClaims::default();
         let result = self.image.load(id, snapshot.map(Ok::<_, ApplyError>));
         self.requests.health.incidents.shutdowns.on_snapshot(self.image.latest());
         self.on_replayed(id, result);

@@ -72,11 +72,27 @@ impl MetadataImage {
         end: OffsetAndEpoch,
         records: impl IntoIterator<Item = (Offset, &'a [u8])>,
     ) -> Result<(), ApplyError> {
+        self.apply_observed(end, records, |_, _| {})
+    }
+
+    /// Like [`MetadataImage::apply`], and shows `observe` each record with the state before it,
+    /// unless the record was staged or is in a transaction.
+    ///
+    /// For the record of a partition, `observe` can look up partitions, but must not list them.
+    ///
+    /// # Errors
+    /// As for [`MetadataImage::apply`].
+    pub fn apply_observed<'a>(
+        &mut self,
+        end: OffsetAndEpoch,
+        records: impl IntoIterator<Item = (Offset, &'a [u8])>,
+        mut observe: impl FnMut(&Metadata, &MetadataRecord),
+    ) -> Result<(), ApplyError> {
         self.check_usable()?;
         self.last_staged = 0;
         let mut decoder = Decoder::default();
         for (offset, value) in records {
-            match self.apply_record(&mut decoder, offset, value) {
+            match self.apply_record(&mut decoder, offset, value, &mut observe) {
                 Ok(true) => self.state_end = None,
                 Ok(false) => {}
                 Err(ApplyError { offset, kind }) => return Err(self.fail(offset, kind)),
@@ -96,6 +112,7 @@ impl MetadataImage {
         decoder: &mut Decoder,
         offset: Offset,
         value: &[u8],
+        observe: &mut impl FnMut(&Metadata, &MetadataRecord),
     ) -> Result<bool, ApplyError> {
         if self.transaction.is_none() && (value == NO_OP || self.staged.try_commit(offset, value)) {
             return Ok(true);
@@ -108,6 +125,14 @@ impl MetadataImage {
             _ => self.staged.rewind(&mut self.state),
         }
         self.staged.commit_rewound(value);
+        if self.transaction.is_none() {
+            // Records of partitions come in runs, which settling would slow down.
+            if !matches!(record, MetadataRecord::Partition(_) | MetadataRecord::PartitionChange(_))
+            {
+                self.state.settle();
+            }
+            observe(&self.state, record);
+        }
         Replay::new(&mut self.state).log_record(&mut self.transaction, offset, record, value)
     }
 

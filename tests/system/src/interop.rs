@@ -8,6 +8,7 @@ mod brokers;
 mod creation;
 mod dump_log;
 mod eligibility;
+mod empty_replica;
 mod founder;
 pub(crate) mod history;
 mod inherit;
@@ -49,6 +50,8 @@ pub(crate) enum Options {
     Tools(tools::Options),
     /// Partition leaders after a lost log directory, and after a kill of every process.
     Eligibility,
+    /// An empty replica that a Java controller has left in the ELR is not elected.
+    EmptyReplica,
     /// `quorate broker demote` and `promote`, under load and with a Java voter.
     Demotion,
     /// A rolling restart that only `quorate broker can-stop --wait` paces.
@@ -119,6 +122,7 @@ pub(crate) fn cases(options: Options) -> Vec<Case> {
         Options::Voters(options) => voters::cases(&options),
         Options::SlowLink(options) => slow_link::cases(&options),
         Options::Eligibility => vec![eligibility::case()],
+        Options::EmptyReplica => vec![empty_replica::case()],
         Options::Zookeeper => vec![migrate::zookeeper::case()],
         Options::Upgrade => vec![brokers::upgrade::case()],
         Options::Mutations(options) => vec![mutations::case(options)],

@@ -12,6 +12,7 @@ mod elections;
 mod eligibility;
 mod heartbeats;
 mod impaired;
+mod inherited;
 pub(crate) mod moves;
 mod outages;
 mod overview;

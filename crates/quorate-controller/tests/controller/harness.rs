@@ -12,7 +12,7 @@ use quorate_driver::service::{
     HostConfig, Principal, ReplyId, RequestContext, ServiceAction, ServiceHost, ServiceInput,
     ServiceRequest,
 };
-use quorate_driver::{CommittedBatch, LeaderToken, Leadership, StateMachine};
+use quorate_driver::{CommittedBatch, LeaderToken, Leadership, SnapshotReader, StateMachine};
 use quorate_metadata::features::LATEST_PRODUCTION;
 use quorate_metadata::{ApplyError, Metadata, MetadataImage, bootstrap, encode_record};
 use quorate_wire::Message;
@@ -240,6 +240,16 @@ impl Harness {
         let mut loaded = MetadataImage::default();
         loaded.load(snapshot.id(), snapshot.map(Ok::<_, ApplyError>)).unwrap();
         assert_eq!(loaded.latest().difference(&self.state()), None);
+    }
+
+    /// Replaces a standby with a new process that has the default configuration, and that knows
+    /// only a snapshot of the committed state.
+    pub(crate) fn restart_from_snapshot(&mut self) {
+        let snapshot = self.standby.image().snapshot().unwrap();
+        let id = snapshot.id();
+        let mut batches = std::iter::once(Ok(snapshot.collect::<Vec<_>>()));
+        self.host = ServiceHost::new(Controller::new(config()), HostConfig::new([7; 32]));
+        self.host.load(&mut SnapshotReader::new(id, 0, &mut batches));
     }
 
     /// Runs and commits until nothing is left to do at the current time.

@@ -27,6 +27,8 @@ pub enum PartitionSet {
     Reassigning,
     /// The partitions whose ELR or last known ELR is not empty.
     WithElr,
+    /// The partitions that have not recovered from an unclean election (KIP-704).
+    Recovering,
 }
 
 /// For each set that has members, their bitmaps by block. No bitmap is zero.
@@ -97,6 +99,9 @@ impl PartitionIndex {
         if old.has_elr != new.has_elr {
             self.mark(PartitionSet::WithElr, id, new.has_elr);
         }
+        if old.is_recovering != new.is_recovering {
+            self.mark(PartitionSet::Recovering, id, new.is_recovering);
+        }
         if old.leader != new.leader {
             if let Some(leader) = old.leader {
                 self.count_leader(leader, -1);
@@ -152,6 +157,7 @@ impl PartitionIndex {
         let slot = match set {
             PartitionSet::Isr(broker) => broker,
             PartitionSet::Elr(broker) => !broker,
+            PartitionSet::Recovering => 28,
             PartitionSet::Leaderless => 29,
             PartitionSet::Reassigning => 30,
             PartitionSet::WithElr => 31,
@@ -183,6 +189,7 @@ struct Indexed<'a> {
     elr: &'a [i32],
     is_reassigning: bool,
     has_elr: bool,
+    is_recovering: bool,
 }
 
 impl<'a> Indexed<'a> {
@@ -195,6 +202,7 @@ impl<'a> Indexed<'a> {
             elr: partition.elr(),
             is_reassigning: partition.is_reassigning(),
             has_elr: partition.has_elr(),
+            is_recovering: partition.leader_recovery_state() == 1,
         }
     }
 

@@ -39,6 +39,7 @@ pub(super) fn assert_queries_match_scans(state: &Metadata) {
     let led_by = |id| all.iter().filter(|p| p.leader() == id).count();
     check(PartitionSet::Leaderless, &|p| p.leader() == NO_LEADER);
     check(PartitionSet::Reassigning, &|p| p.is_reassigning());
+    check(PartitionSet::Recovering, &|p| p.leader_recovery_state() == 1);
     check(PartitionSet::WithElr, &|p| !p.elr().is_empty() || !p.last_known_elr().is_empty());
     for (id, directory) in (0..4).map(|id| (i32::from(id), uuid(id))) {
         check(PartitionSet::Isr(id), &|p| p.isr().contains(&id));

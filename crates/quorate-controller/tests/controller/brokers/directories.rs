@@ -6,6 +6,14 @@ use super::cluster::*;
 
 /// Assigns replicas of broker 1. Returns the top-level code, then those of the partitions.
 pub(super) fn assign(cluster: &mut Cluster, assignments: &[(Uuid, i32, Uuid)]) -> Vec<i16> {
+    assign_as(cluster, 1, assignments)
+}
+
+pub(super) fn assign_as(
+    cluster: &mut Cluster,
+    broker_id: i32,
+    assignments: &[(Uuid, i32, Uuid)],
+) -> Vec<i16> {
     let directories = assignments.iter().map(|&(topic_id, partition_index, id)| {
         let partitions =
             vec![AssignReplicasToDirsRequestPartition { partition_index, ..Default::default() }];
@@ -13,8 +21,8 @@ pub(super) fn assign(cluster: &mut Cluster, assignments: &[(Uuid, i32, Uuid)]) -
         AssignReplicasToDirsRequestDirectory { id, topics: vec![topic], ..Default::default() }
     });
     let request = AssignReplicasToDirsRequest {
-        broker_id: 1,
-        broker_epoch: cluster.epoch(1),
+        broker_id,
+        broker_epoch: cluster.epoch(broker_id),
         directories: directories.collect(),
         ..Default::default()
     };
