@@ -25,6 +25,7 @@ impl Reconciler<'_> {
         on_disk: &[Found<'_>],
     ) -> Result<PartitionRecord> {
         let name = format!("{topic}-{}", old.partition_id);
+        let old = without_foreign_candidates(old);
         let found = &self.without_former_replicas(&name, &old, on_disk);
         let mut new = old.clone();
         new.replicas = self.replicas(&old.replicas, found);
@@ -156,8 +157,9 @@ impl Reconciler<'_> {
             };
         };
         // An inspected replica that was lagging must not take over from an uninspected one.
+        let proven = proven_in_sync(old);
         let is_outdated =
-            was_lagging(old, best) && !found.iter().any(|it| in_sync.contains(&it.broker));
+            was_lagging(old, best) && !found.iter().any(|copy| proven.contains(&copy.broker));
         let is_awaited = self.options.wait_for.contains(&old.leader)
             && best.replica.rank().0 <= old.leader_epoch;
         Some(unchecked.filter(|_| is_outdated || is_awaited).unwrap_or(best.broker))
@@ -189,7 +191,7 @@ impl Reconciler<'_> {
         }
         // If no replica has reached the recorded epoch, the best one has all that an intact member
         // of the ISR has.
-        let in_sync = in_sync(old);
+        let in_sync = proven_in_sync(old);
         let is_intact =
             |it: &Found<'_>| in_sync.contains(&it.broker) && it.replica.damage.is_empty();
         let is_covered = best.replica.rank().0 < old.leader_epoch && found.iter().any(is_intact);
@@ -246,9 +248,31 @@ impl Reconciler<'_> {
     }
 }
 
-/// The recorded ISR and ELR.
+/// A Java controller can leave a broker among the candidates after it has deleted its replica.
+fn without_foreign_candidates(mut record: PartitionRecord) -> PartitionRecord {
+    let optional = [&mut record.eligible_leader_replicas, &mut record.last_known_elr];
+    for list in optional.into_iter().flatten().chain([&mut record.isr]) {
+        list.retain(|broker| record.replicas.contains(broker));
+    }
+    if !record.replicas.contains(&record.leader) {
+        record.leader = NO_LEADER;
+    }
+    record
+}
+
+/// The recorded ISR and ELR, starting with the replicas whose claim is proven.
 fn in_sync(old: &PartitionRecord) -> Vec<i32> {
-    old.isr.iter().chain(old.eligible_leader_replicas.iter().flatten()).copied().collect()
+    let elr = old.eligible_leader_replicas.iter().flatten();
+    let added = elr.filter(|broker| old.adding_replicas.contains(broker));
+    proven_in_sync(old).into_iter().chain(added.copied()).collect()
+}
+
+/// Leaves out the members of the ELR that a reassignment is adding. Under a Java controller, such a
+/// claim can date from a copy that was deleted, so it is worth waiting for, but proves nothing.
+fn proven_in_sync(old: &PartitionRecord) -> Vec<i32> {
+    let elr = old.eligible_leader_replicas.iter().flatten();
+    let original = elr.filter(|broker| !old.adding_replicas.contains(broker));
+    old.isr.iter().chain(original).copied().collect()
 }
 
 /// Whether a replica is recorded as out of sync, and shows no sign of a later leader epoch.
@@ -256,7 +280,7 @@ fn was_lagging(old: &PartitionRecord, found: &Found<'_>) -> bool {
     let is_recorded = old.leader_epoch >= 0;
     is_recorded
         && found.replica.rank().0 <= old.leader_epoch
-        && !in_sync(old).contains(&found.broker)
+        && !proven_in_sync(old).contains(&found.broker)
 }
 
 /// The replica with the latest messages. A damaged one may have a gap, so it loses a tie.

@@ -206,6 +206,41 @@ fn a_lagging_replica_does_not_replace_a_leader_that_was_not_inspected() {
 }
 
 #[test]
+fn a_claim_that_java_may_have_left_behind_does_not_replace_a_complete_copy() {
+    let offline = |index, replicas: &[u8], adding: &[i32], elr: &[i32]| {
+        let MetadataRecord::Partition(record) = partition(1, index, replicas, &[101]) else {
+            unreachable!("the fixture is a partition")
+        };
+        MetadataRecord::Partition(PartitionRecord {
+            leader: -1,
+            isr: Vec::new(),
+            adding_replicas: adding.to_vec(),
+            eligible_leader_replicas: Some(elr.to_vec()),
+            ..record
+        })
+    };
+    let site = Site::new(
+        &[1],
+        &[
+            feature("eligible.leader.replicas.version", 1),
+            topic("t", 1),
+            // Broker 103 is no replica, or is being added. In the last partition, 102 is being added.
+            offline(0, &[101, 102], &[], &[103, 101]),
+            offline(1, &[101, 102, 103], &[103], &[103, 101]),
+            offline(2, &[101, 102], &[102], &[102, 101]),
+        ],
+    );
+    for name in ["t-0", "t-1", "t-2"] {
+        site.write_replica(102, name, 1, &[3]);
+    }
+    let outcome = site.recover(&[1], &[102]).unwrap();
+    for index in 0..3 {
+        let planned = outcome.partition(1, index).unwrap();
+        assert_eq!(planned.eligible_leader_replicas, Some(vec![101]), "{planned:?}");
+    }
+}
+
+#[test]
 fn a_lagging_replica_leads_only_as_a_named_risk() {
     let site = Site::new(
         &[1, 2],
