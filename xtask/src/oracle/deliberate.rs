@@ -1,6 +1,8 @@
 //! The deliberate differences from Kafka. Each quotes docs/reference/controller.md, and accepts only
 //! the fields that it explains.
 
+use std::net::Ipv6Addr;
+
 use quorate_wire::message::ApiKey::{self, *};
 use serde_json::Value;
 
@@ -48,6 +50,42 @@ const RULES: &[Rule] = &[
     }),
     rule("The message of CLUSTER_AUTHORIZATION_FAILED names the API", |it| {
         it.is_message_of(31) && it.at.java.text().starts_with("Request ")
+    }),
+    rule("An ACL's host is compared as an address", |case| {
+        // The generator has one address that Java would spell differently.
+        let Some(client) = &case.call.client else { return false };
+        let principal = format!("User:{}", client.user.as_deref().unwrap_or_default());
+        let decides = |acl: &Value| {
+            let refusing = if acl["permissionType"] == 3 { case.java } else { case.quorate };
+            acl["host"] == "::1"
+                && (acl["principal"] == "User:*" || acl["principal"] == principal)
+                && (case.field() == "clusterAuthorizedOperations" || denies(refusing))
+        };
+        client.address == Ipv6Addr::LOCALHOST.octets()
+            && case.state.all("acl ").into_iter().any(decides)
+    }),
+    rule("IncrementalAlterConfigs refuses a null value", |case| {
+        let sets_null =
+            |config: &Value| config["configOperation"] == 0 && config["value"].is_null();
+        let mut refused = case.quorate.response["responses"].list().iter().filter(|result| {
+            let mut resources = case.body()["resources"].list().iter();
+            result["errorCode"] == 42
+                && result["errorMessage"].text().starts_with("Null value not supported")
+                && resources.any(|resource| {
+                    is_same_resource(resource, result)
+                        && resource["configs"].list().iter().any(sets_null)
+                })
+        });
+        let explains = |result: &Value| {
+            if case.at.path[0] == "response" {
+                return case.at.parents.iter().all(|parent| is_same_resource(parent, result));
+            }
+            let is_its_record = |record: &Value| {
+                is_same_resource(record, result) || record["topicName"] == result["resourceName"]
+            };
+            case.at.quorate.is_null() && case.at.java.list().iter().all(is_its_record)
+        };
+        case.is(IncrementalAlterConfigs) && refused.any(explains)
     }),
     redundant("A fenced broker gets no second fencing record", |it| {
         it.before("broker")["fenced"] == true
@@ -292,21 +330,19 @@ const RULES: &[Rule] = &[
             && [80, 83].contains(&quorate["errorCode"].int())
             && it.java.records.iter().any(keeps_leader)
     }),
-    rule("CreatePartitions takes the replication factor from partition 0", |it| {
-        let name = match it.at.path[..] {
-            ["records", entity, ..] => entity.split([':', ' ']).nth(2).unwrap_or_default(),
-            _ => it.at.parents[0]["name"].text(),
-        };
-        let partitions = it.state.all(&format!("partition @topic:{name} "));
-        let factor = |it: &Value| it["replicas"].list().len();
-        it.is(CreatePartitions)
-            && partitions.iter().any(|it| factor(it) != factor(partitions[0]))
-            && it.quorate.records.iter().all(|new| {
-                new["topicId"] != partitions[0]["topicId"] || factor(new) == factor(partitions[0])
-            })
-            && [it.java, it.quorate]
-                .iter()
-                .any(|it| it.codes.contains(&38) || it.codes.contains(&39))
+    rule("CreatePartitions takes the replication factor from partition 0", |case| {
+        let partitions = case.extended_partitions();
+        let count = |partition: &Value| partition["replicas"].list().len();
+        partitions.iter().any(|partition| count(partition) != count(partitions[0]))
+            && case.follows_factor_of(partitions[0])
+            && case.rejects_a_factor()
+    }),
+    rule("It does not count the replicas that a reassignment is removing", |case| {
+        case.extended_partitions().first().is_some_and(|first| {
+            !first["removingReplicas"].list().is_empty()
+                && case.follows_factor_of(first)
+                && (case.rejects_a_factor() || case.is_about("partition"))
+        })
     }),
     rule(
         "Enabling or disabling that feature keeps the candidates of a leaderless partition",
@@ -482,6 +518,17 @@ fn has_registered_in_shutdown(broker: &Value) -> bool {
     broker["type"] == "RegisterBroker" && broker["inControlledShutdown"] == true
 }
 
+/// Whether a response has an authorization error.
+fn denies(outcome: &Outcome) -> bool {
+    let fields = ["errorCode", "topicConfigErrorCode"];
+    let mut codes = fields.iter().flat_map(|field| outcome.response.all(field));
+    codes.any(|code| [29, 30, 31, 65].contains(&code.int()))
+}
+
+fn is_same_resource(one: &Value, other: &Value) -> bool {
+    ["resourceType", "resourceName"].iter().all(|field| one[field] == other[field])
+}
+
 fn has_elr(partition: &Value) -> bool {
     [ELR, LAST].iter().any(|field| !partition[field].list().is_empty())
 }
@@ -541,6 +588,34 @@ impl Case<'_> {
             .filter(|it| it["partitionIndex"] == partition["partitionId"])
             .filter_map(|it| it.get("replicas"))
             .collect()
+    }
+
+    /// The old partitions of the topic for which the results of a CreatePartitions request differ.
+    fn extended_partitions(&self) -> Vec<&Value> {
+        if !self.is(CreatePartitions) {
+            return Vec::new();
+        }
+        let name = match self.at.path[..] {
+            ["records", entity, ..] => entity.split([':', ' ']).nth(2).unwrap_or_default(),
+            _ => self.at.parents[0]["name"].text(),
+        };
+        self.state.all(&format!("partition @topic:{name} "))
+    }
+
+    /// Whether Quorate's new partitions of a topic have as many replicas as this one will keep.
+    fn follows_factor_of(&self, partition: &Value) -> bool {
+        let removing = partition["removingReplicas"].list();
+        let staying = partition["replicas"].list().iter().filter(|id| !removing.contains(id));
+        let factor = staying.count();
+        self.quorate.records.iter().all(|new| {
+            new["topicId"] != partition["topicId"] || new["replicas"].list().len() == factor
+        })
+    }
+
+    /// Whether a controller has rejected a replication factor or an assignment.
+    fn rejects_a_factor(&self) -> bool {
+        let mut codes = self.java.codes.iter().chain(&self.quorate.codes);
+        codes.any(|code| [38, 39].contains(code))
     }
 
     /// Whether Java wrote several copies of Quorate's only record for a partition.
