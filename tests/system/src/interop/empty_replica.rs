@@ -3,7 +3,7 @@
 
 use anyhow::{Result, ensure};
 use quorate_testkit::{End, NO_SNAPSHOTS, NodeSpec, Release, SMALL_JVM, TIMEOUT, wait_for};
-use quorate_wire::metadata::PartitionRecord;
+use quorate_wire::metadata::{MetadataRecord, PartitionRecord};
 
 use super::BROKER_VERSIONS;
 use crate::brokers::KafkaCluster;
@@ -34,10 +34,9 @@ fn run(stage: &Stage, release: &Release) -> Result<String> {
         configure_topic(&cluster, TOPIC, &[("min.insync.replicas", "2")])?;
         topics.produce(&mut cluster)?;
         reassign(&cluster, TOPIC, &[COMPLETE])?;
-        let state =
-            wait(&mut cluster, "the end of the move", |state| state.replicas == [COMPLETE])?;
-        let is_stale = state.eligible_leader_replicas == Some(vec![EMPTY]);
-        ensure!(is_stale, "this Kafka release leaves no removed replica in the ELR: {state:?}");
+        wait(&mut cluster, "the end of the move", |state| state.replicas == [COMPLETE])?;
+        let elr = last_written_elr(&cluster);
+        ensure!(elr == [EMPTY], "this Kafka release leaves no removed replica in the ELR: {elr:?}");
         wait_for("the deletion of the old copy", TIMEOUT, || {
             Ok(segments(&cluster, EMPTY, TOPIC)?.is_empty().then_some(()))
         })?;
@@ -64,12 +63,19 @@ fn run(stage: &Stage, release: &Release) -> Result<String> {
     Ok(format!("all {} messages were kept", topics.verify(&mut cluster)?))
 }
 
-/// Returns the partition's state once it satisfies a condition.
 fn wait(
     cluster: &mut KafkaCluster,
     what: &str,
     holds: impl Fn(&PartitionRecord) -> bool,
-) -> Result<PartitionRecord> {
-    cluster.wait(what, |history| holds(history.topic(TOPIC)[0]))?;
-    Ok(cluster.history.topic(TOPIC)[0].clone())
+) -> Result<()> {
+    cluster.wait(what, |history| holds(history.topic(TOPIC)[0]))
+}
+
+/// The ELR of the cluster's only partition. The history's image does not follow ELRs.
+fn last_written_elr(cluster: &KafkaCluster) -> Vec<i32> {
+    let written = cluster.history.entries.iter().rev().find_map(|entry| match &entry.record {
+        MetadataRecord::PartitionChange(change) => change.eligible_leader_replicas.clone(),
+        _ => None,
+    });
+    written.unwrap_or_default()
 }
