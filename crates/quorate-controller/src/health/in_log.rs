@@ -56,7 +56,9 @@ fn add_offline(health: &mut ClusterHealth, latest: &Metadata) {
             health.without_candidate.push(name.clone());
         }
         health.offline.push(name);
-        awaited.extend(partition.isr().iter().chain(partition.elr()).take(MAX_BROKERS).copied());
+        // Under a Java leader, the ELR can name a broker that has deleted its copy.
+        let elr = partition.elr().iter().filter(|id| partition.replicas().contains(id));
+        awaited.extend(partition.isr().iter().chain(elr).take(MAX_BROKERS).copied());
     }
     health.awaited_brokers = awaited.into_iter().collect();
 }
