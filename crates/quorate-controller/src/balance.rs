@@ -140,7 +140,6 @@ impl Balancer {
         let mut unread = None;
         if self.healer.is_enabled() {
             problems.extend(self.readings.unusable());
-            unread = self.readings.by_counts();
         }
         if executor.is_some() {
             plan.notes = problems;

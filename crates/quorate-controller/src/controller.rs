@@ -174,12 +174,6 @@ impl Controller {
         self.requests.disk_reader = Some(reader);
     }
 
-    /// Keeps healing from planning by counts, even if no broker has ever been read.
-    #[doc(hidden)]
-    pub fn expect_disks(&mut self) {
-        self.requests.expects_disks = true;
-    }
-
     /// Sets a function that returns the listeners' new rejections. It must not block.
     #[doc(hidden)]
     pub fn set_rejection_source(

@@ -51,9 +51,6 @@ pub(crate) struct Requests {
     pub(crate) monitor: Option<crate::monitor::Monitor>,
     pub(crate) worker: Option<crate::balance::Worker>,
     pub(crate) disk_reader: Option<crate::balance::DiskReader>,
-    /// Whether this controller is meant to see disks: it has a client file, or has read a broker.
-    /// Healing then gives an unreadable broker nothing.
-    pub(crate) expects_disks: bool,
     /// Requests that a handler of the active controller has not responded to yet.
     pub(crate) open: BTreeMap<ReplyId, Reply>,
     /// Requests that wait for the Raft layer.

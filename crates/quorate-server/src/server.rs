@@ -63,9 +63,6 @@ impl Server {
             }
         }));
         controller.set_disk_reader(crate::disk_reader::new(config.broker_client.clone()));
-        if config.broker_client.is_some() {
-            controller.expect_disks();
-        }
         let shared = limits.clone();
         controller.set_rejection_source(move || shared.take_rejections());
         controller.on_connection_limits(connections::follow(config.clone(), limits)?);

@@ -235,7 +235,7 @@ impl Healer {
         let job = Job {
             id: turn.random(),
             metadata: turn.latest().clone(),
-            sizes: turn.requests.expects_disks.then_some(sizes),
+            sizes,
             default_min_isr: min_insync_replicas(turn, ""),
             refusing: readings.refusing(turn.now()).collect(),
             unfit: self.unfit.clone(),

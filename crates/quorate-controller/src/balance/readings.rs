@@ -89,8 +89,6 @@ pub(super) struct Readings {
     pub(super) sources: BTreeMap<i32, Source>,
     /// Whether a plan or an attempt at healing uses the sizes.
     is_needed: bool,
-    /// A copy of the controller's `expects_disks`, for the reports.
-    expects_disks: bool,
 }
 
 impl Readings {
@@ -154,11 +152,10 @@ impl Readings {
         for broker in latest.brokers() {
             let id = broker.id();
             let source = self.sources.entry(id).or_default();
-            if let Some(disks) = source.collect(now, turn.config, id, self.is_needed) {
-                turn.requests.expects_disks = true;
-                if self.is_needed {
-                    self.sizes.0.insert(id, Arc::new(disks));
-                }
+            if let Some(disks) = source.collect(now, turn.config, id, self.is_needed)
+                && self.is_needed
+            {
+                self.sizes.0.insert(id, Arc::new(disks));
             }
             if broker.is_fenced() {
                 source.on_fenced(now);
@@ -184,7 +181,6 @@ impl Readings {
             });
             source.pending = Some(Pending { at: now, origin: Origin::of(broker), choices, result });
         }
-        self.expects_disks = turn.requests.expects_disks;
     }
 
     /// The brokers that have recently refused a choice of directories.
@@ -203,25 +199,10 @@ impl Readings {
 
     /// Names the brokers that healing would leave out.
     pub(super) fn unusable(&self) -> Option<String> {
-        if !self.expects_disks {
-            return None;
-        }
         let (brokers, error) = self.name_unreadable(true)?;
         Some(format!(
             "healing gives no replicas to {brokers}, whose disks the controller cannot read: \
              {error}; check the broker and quorate.broker.client.config"
-        ))
-    }
-
-    /// Says that healing would not see any disk.
-    pub(super) fn by_counts(&self) -> Option<String> {
-        if self.expects_disks {
-            return None;
-        }
-        let (_, error) = self.name_unreadable(true)?;
-        Some(format!(
-            "healing plans by counts, and can fill a disk, because the controller cannot read any \
-             broker: {error}. See quorate.broker.client.config in docs/operating/balancing.md"
         ))
     }
 

@@ -192,6 +192,7 @@ impl Cluster {
                 } else {
                     self.tick_brokers(facts);
                     self.tick_disks();
+                    self.tick_receivers();
                     self.update_appearances(facts);
                 }
                 self.retry_calls(facts);
@@ -339,8 +340,8 @@ impl Clients<ServiceHost<Probe>> for Cluster {
             Appearances::count(&mut controller, node, self.reporter.clone());
         }
         self.disks.iter().for_each(|it| it.attach(&mut controller));
-        if self.receivers.as_ref().is_some_and(|receivers| receivers.has_client_file) {
-            controller.expect_disks();
+        if let Some(receivers) = &self.receivers {
+            receivers.attach(&mut controller);
         }
         ServiceHost::new(Probe::new(controller, node, reports), config)
     }

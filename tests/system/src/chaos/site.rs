@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
 use quorate_admin::{BlockingConnection, Endpoint, block_on};
@@ -95,9 +95,27 @@ impl Specs {
     fn controller(&self, id: i32, is_java: bool) -> Result<NodeSpec> {
         let spec = match is_java {
             true => NodeSpec::java(&self.release).properties(SMALL_JVM),
-            false => NodeSpec::quorate().properties(QUORATE).properties(&automation()),
+            false => NodeSpec::quorate().properties(QUORATE).properties(&self.automation(id)?),
         };
         self.place(id, spec.properties(CONTROLLER))
+    }
+
+    /// Returns the properties for spares, healing and the fencing of stalled brokers. Healing needs
+    /// a client file to read the brokers' disks.
+    fn automation(&self, id: i32) -> Result<String> {
+        let client = self.dir.join(format!("node-{id}.client.properties"));
+        let stores = pki::host_properties(&self.dir, id, &self.authority, &host(id)?)?;
+        fs::write(&client, format!("security.protocol=SSL\n{stores}"))?;
+        let pool = network::NODES.map(|id| format!("{id}@{}", network::raft_address(id))).join(",");
+        Ok(format!(
+            "quorate.voters.pool={pool}\nquorate.voters.count=3\n\
+             quorate.voters.replace.after.ms={}\nquorate.broker.heal.after.ms={}\n\
+             quorate.broker.client.config={}\n\
+             quorate.broker.impaired.failover.enable=true\nreplica.lag.time.max.ms=10000\n",
+            REPLACE_AFTER.as_millis(),
+            HEAL_AFTER.as_millis(),
+            client.display()
+        ))
     }
 
     fn broker(&self, id: i32) -> Result<NodeSpec> {
@@ -113,18 +131,6 @@ impl Specs {
         let spec = spec.host(host).port(RAFT_PORT).within(&network::command(id.try_into()?));
         Ok(spec.properties(TLS).properties(&stores))
     }
-}
-
-/// Returns the properties for spares, healing and the failover from impaired brokers.
-fn automation() -> String {
-    let pool = network::NODES.map(|id| format!("{id}@{}", network::raft_address(id))).join(",");
-    format!(
-        "quorate.voters.pool={pool}\nquorate.voters.count=3\n\
-         quorate.voters.replace.after.ms={}\nquorate.broker.heal.after.ms={}\n\
-         quorate.broker.impaired.failover.enable=true\nreplica.lag.time.max.ms=10000\n",
-        REPLACE_AFTER.as_millis(),
-        HEAL_AFTER.as_millis()
-    )
 }
 
 /// A killed controller has no delay, so that its peers are refused, and elect a leader at once.

@@ -152,8 +152,9 @@ pub(super) fn may_receive_unread(plan: &StoredPlan, visit: &Visit<'_, '_, '_>, i
         return false;
     }
     if plan.heals() {
-        // Nobody has reviewed this plan. A plan with sizes shows that an earlier leader saw disks.
-        return !turn.requests.expects_disks && plan.free.is_empty();
+        // Nobody has reviewed this plan, so its receivers must be read. Only releases up to 0.1.5
+        // have stored one without sizes, which would otherwise never finish.
+        return plan.free.is_empty() && readings.read_at(id).is_none();
     }
     // An operator has accepted a plan by counts, or on the sizes that its command read. Those are
     // outdated only if this leader has read the broker during the plan.

@@ -10,9 +10,6 @@ use crate::balance::sizes::capacity_for;
 use crate::balance::{Fill, Kind, PlanError, Selection, Sizes, Stage, StoredPlan, hold, layout};
 use crate::brokers::Condition;
 
-const NO_SIZES: &str =
-    "the controller cannot read the sizes of any broker; see quorate.broker.client.config";
-
 /// A plan, or the words for why there is none.
 pub(super) type Outcome = Result<StoredPlan, String>;
 
@@ -23,8 +20,8 @@ enum Failure {
 
 pub(super) struct Job {
     pub(super) metadata: Metadata,
-    /// The known disks, or `None` if this controller was never meant to see any.
-    pub(super) sizes: Option<Sizes>,
+    /// The known disks. Any other broker may be full, and so receives nothing.
+    pub(super) sizes: Sizes,
     /// The running brokers whose condition lets them receive nothing.
     pub(super) unfit: Vec<(i32, Condition)>,
     /// They may stop for maintenance at any time, so they receive only what no other can take.
@@ -64,16 +61,9 @@ impl Job {
                 partition.replicas.clone_from(&planned.from);
             }
             is_needed |= partition.replicas.iter().any(|id| is_gone(partition, id));
-            if self.sizes.is_none() {
-                // A failed directory may be a full one, and its replicas would fill the next.
-                partition.lost.clear();
-            }
         }
         if !is_needed {
             return None;
-        }
-        if dead.is_empty() && self.sizes.is_none() {
-            return Some(Err(format!("a failed directory may be a full one, and {NO_SIZES}")));
         }
         layout.repair_only = true;
         Selection::new(metadata, &mut layout, Some(self.default_min_isr), |partition| {
@@ -84,9 +74,6 @@ impl Job {
     }
 
     pub(super) fn drain(&self, drain: &Drain) -> Outcome {
-        if drain.had_sizes && self.sizes.is_none() {
-            return Err(format!("it was planned with sizes, and {NO_SIZES}"));
-        }
         let brokers = Vec::from_iter(drain.brokers.iter().copied());
         let mut layout = layout(&self.metadata, &[]);
         for partition in &mut layout.partitions {
@@ -119,7 +106,7 @@ impl Job {
     /// Applies what is known about the receivers.
     fn restrict(&self, layout: &mut Layout) {
         hold(layout, &Vec::from_iter(self.unfit.iter().map(|(id, _)| *id)));
-        let Some(sizes) = &self.sizes else { return };
+        let sizes = &self.sizes;
         hold(layout, &sizes.unread(&self.metadata));
         sizes.pin_unknown(&self.metadata, layout);
         sizes.apply(layout);
@@ -161,9 +148,7 @@ impl Job {
     }
 
     fn plan(&self, layout: &Layout, kind: Kind) -> Result<StoredPlan, Failure> {
-        let no_sizes = Sizes::default();
-        let sizes = self.sizes.as_ref().unwrap_or(&no_sizes);
-        let (mut plan, placements) = sizes.plan(layout).map_err(Failure::Planner)?;
+        let (mut plan, placements) = self.sizes.plan(layout).map_err(Failure::Planner)?;
         if kind == Kind::Heal {
             // A partition whose lost replica has nowhere to go can still get other changes.
             let dead = layout.brokers.iter().filter(|broker| broker.state == BrokerState::Dead);
@@ -192,8 +177,8 @@ impl Job {
                                  being reassigned, or have fewer replicas than their minimum ISR"
                 .to_owned(),
         };
-        let unread = self.sizes.as_ref().map(|sizes| sizes.unread(&self.metadata));
-        if let Some(ids) = unread.filter(|ids| !ids.is_empty()) {
+        let ids = self.sizes.unread(&self.metadata);
+        if !ids.is_empty() {
             reason = format!(
                 "the controller cannot read the disks of brokers {ids:?}, so they receive nothing \
                  (check them and quorate.broker.client.config); {reason}"

@@ -22,7 +22,6 @@ const MAX_BROKERS: usize = 2000;
 pub struct Drain {
     pub(in crate::balance) brokers: BTreeSet<i32>,
     pub(super) rate: u64,
-    pub(super) had_sizes: bool,
 }
 
 /// The configs `quorate.heal.*`. Parts that cannot be read count as absent.
@@ -42,11 +41,11 @@ impl Memory {
         let get = |key| metadata.config(BROKER_RESOURCE, "", key).unwrap_or_default();
         let ids = |text: &str| text.split(',').flat_map(str::parse).take(MAX_BROKERS).collect();
         let resume = match Vec::from_iter(get(RESUME).splitn(3, ':'))[..] {
-            [brokers, rate, sizes] => rate
+            [brokers, rate, _] => rate
                 .parse()
                 .ok()
                 .filter(|it| (1..=1 << 40).contains(it))
-                .map(|rate| Drain { brokers: ids(brokers), rate, had_sizes: sizes != "false" }),
+                .map(|rate| Drain { brokers: ids(brokers), rate }),
             _ => None,
         };
         let labels = get(DISPLACED).split_terminator(',').filter(|label| label.len() <= 65);
@@ -63,10 +62,11 @@ impl Memory {
         let join = |ids: &BTreeSet<i32>| {
             Vec::from_iter(ids.iter().take(MAX_BROKERS).map(i32::to_string)).join(",")
         };
+        // The last field tells releases up to 0.1.5 to resume the drain only with sizes.
         let resume = self
             .resume
             .as_ref()
-            .map(|it| format!("{}:{}:{}", join(&it.brokers), it.rate, it.had_sizes));
+            .map(|drain| format!("{}:{}:true", join(&drain.brokers), drain.rate));
         let labels = self.displaced.iter().map(|(kind, id)| format!("{}:{id}", kind.name()));
         let all = [
             (DISPLACED, Vec::from_iter(labels).join(",")),
@@ -92,8 +92,7 @@ impl Memory {
             // A drain that an earlier healing has interrupted still resumes.
             (Kind::Heal, _) => {}
             (Kind::Drain, Some(rate)) => {
-                let had_sizes = !plan.free.is_empty();
-                self.resume = Some(Drain { brokers: drained(metadata, plan), rate, had_sizes });
+                self.resume = Some(Drain { brokers: drained(metadata, plan), rate });
             }
             _ => self.resume = None,
         }

@@ -1,6 +1,7 @@
 //! A controller with four running brokers, 1 to 4, and one topic.
 
 use std::ops::{Deref, DerefMut};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_controller::ControllerConfig;
@@ -18,6 +19,8 @@ pub(super) const ELR: &str = "eligible.leader.replicas.version";
 pub(super) struct Cluster {
     harness: Harness,
     incarnations: u128,
+    /// The replicas of each partition of `t`, for fake disks. [`Cluster::pass`] updates them.
+    pub(super) on_disks: Option<Arc<Mutex<Vec<Vec<i32>>>>>,
 }
 
 impl Deref for Cluster {
@@ -46,7 +49,7 @@ impl Cluster {
 
     /// Starts the brokers on an active controller.
     pub(super) fn on(harness: Harness) -> Cluster {
-        let mut cluster = Cluster { harness, incarnations: 0 };
+        let mut cluster = Cluster { harness, incarnations: 0, on_disks: None };
         for id in ALL {
             cluster.start(id, false);
         }
@@ -169,6 +172,11 @@ impl Cluster {
         for _ in 0..seconds {
             for &id in live {
                 self.beat(id, |_| {});
+            }
+            if let Some(on_disks) = &self.on_disks {
+                let partitions = self.latest().topic_partitions(TOPIC);
+                *on_disks.lock().unwrap() =
+                    partitions.map(|partition| partition.replicas().to_vec()).collect();
             }
             self.advance(Duration::from_secs(1));
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_wire::message::{ElectLeadersRequest, ElectLeadersTopic, UnregisterBrokerRequest};
 
 use super::cluster::*;
+use super::disks::healing_after;
 use super::impaired::{NONE, cluster, findings, stall};
 use crate::admin::configs::edits;
 use crate::describe_brokers::{health, view};
@@ -194,9 +195,7 @@ fn the_rebalance_passes_over_a_stalled_broker_but_an_operator_can_elect_it() {
 
 #[test]
 fn healing_gives_a_stalled_broker_nothing_and_waits_to_know_it_after_a_failover() {
-    let cluster = &mut with_no_ops(|config| {
-        assert!(config.set("quorate.broker.heal.after.ms", "10000").unwrap());
-    });
+    let cluster = &mut with_healing("10000");
     cluster.create(1, vec![partition(&[1, 2], &[1, 2]); 4]);
     cluster.pass(1, &ALL);
     let old = cluster.end_offset() - 1;
@@ -213,13 +212,13 @@ fn healing_gives_a_stalled_broker_nothing_and_waits_to_know_it_after_a_failover(
     }
 }
 
-fn with_healing() -> Cluster {
-    with_no_ops(|config| assert!(config.set("quorate.broker.heal.after.ms", "60000").unwrap()))
+fn with_healing(delay_ms: &str) -> Cluster {
+    healing_after(delay_ms, |config| config.max_idle_interval = Duration::from_secs(1))
 }
 
 #[test]
 fn a_demoted_broker_receives_only_what_no_other_can_take() {
-    let cluster = &mut with_healing();
+    let cluster = &mut with_healing("60000");
     let mut partitions = vec![partition(&[1, 2], &[1, 2]); 4];
     partitions.push(partition(&[1, 2, 3], &[1, 2, 3]));
     cluster.create(1, partitions);
@@ -235,7 +234,7 @@ fn a_demoted_broker_receives_only_what_no_other_can_take() {
 
 #[test]
 fn healing_plans_again_once_a_receiver_has_been_stalled_for_the_healing_delay() {
-    let cluster = &mut with_healing();
+    let cluster = &mut with_healing("60000");
     cluster.create(1, vec![partition(&[1, 2], &[1, 2])]);
     cluster.pass(80, &[1, 3, 4]);
     let first = cluster.partition(0).adding_replicas[0];
@@ -251,7 +250,7 @@ fn healing_plans_again_once_a_receiver_has_been_stalled_for_the_healing_delay() 
 #[test]
 fn healing_outwaits_the_restart_of_a_receiver_but_not_its_maintenance() {
     for (absence, is_replaced) in [(50, false), (90, true)] {
-        let cluster = &mut with_healing();
+        let cluster = &mut with_healing("60000");
         cluster.create(1, vec![partition(&[1, 2], &[1, 2])]);
         // Two dead brokers among four would look like an outage.
         for id in 5..=8 {

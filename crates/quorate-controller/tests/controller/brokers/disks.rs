@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use quorate_controller::Controller;
+use quorate_controller::ControllerConfig;
 use quorate_controller::balance::planner::Layout;
 use quorate_controller::balance::{Disks, Kind, Sizes, State, StoredPlan, layout};
 use quorate_wire::message::*;
 
 use super::cluster::*;
 use super::moves::{plan, request};
+use crate::admin::configs::edits;
 use crate::describe_brokers::health;
 use crate::harness::{self, Harness};
 
@@ -56,10 +57,6 @@ impl Hosts {
 
 /// Brokers 1 to 3 have four partitions of size 32. Broker 4 has empty directories of these sizes.
 fn cluster(directories: &[i64]) -> (Cluster, Hosts) {
-    cluster_with(directories, |_| {})
-}
-
-fn cluster_with(directories: &[i64], set: impl FnOnce(&mut Controller)) -> (Cluster, Hosts) {
     let replicas = (0..4).map(|it| (it, (0, 32))).collect();
     let source = Host { directories: vec![(1000, 800)], replicas, ..Default::default() };
     let hosts = Hosts(Arc::new(std::array::from_fn(|_| source.clone().into())));
@@ -82,12 +79,35 @@ fn cluster_with(directories: &[i64], set: impl FnOnce(&mut Controller)) -> (Clus
             Ok((host.response(), accepts))
         });
     }));
-    set(&mut controller);
     let mut harness = Harness::start(controller, 8 << 20);
     harness.elect();
     let mut cluster = Cluster::on(harness);
     cluster.create(1, vec![partition(&[1, 2, 3], &[1, 2, 3]); 4]);
     (cluster, hosts)
+}
+
+/// Returns a cluster that heals after this delay, and whose disks have space for everything.
+pub(super) fn healing_after(delay_ms: &str, set: impl FnOnce(&mut ControllerConfig)) -> Cluster {
+    let mut config = harness::config();
+    assert!(config.set("quorate.broker.heal.after.ms", delay_ms).unwrap());
+    set(&mut config);
+    let mut controller = harness::formatted(harness::FEATURES, config);
+    let on_disks = Arc::<Mutex<Vec<Vec<i32>>>>::default();
+    let shared = on_disks.clone();
+    controller.set_disk_reader(Box::new(move |inquiry| {
+        let mut host = Host { directories: vec![(1000, 1000)], ..Default::default() };
+        for (index, replicas) in (0..).zip(shared.lock().unwrap().iter()) {
+            if replicas.contains(&inquiry.broker_id) {
+                host.replicas.insert(index, (0, 0));
+            }
+        }
+        inquiry.finish(Ok((host.response(), true)));
+    }));
+    let mut harness = Harness::start(controller, 8 << 20);
+    harness.elect();
+    let mut cluster = Cluster::on(harness);
+    cluster.on_disks = Some(on_disks);
+    cluster
 }
 
 fn drain(c: &mut Cluster) {
@@ -338,25 +358,62 @@ fn healing_names_a_missing_permission_and_a_broker_that_is_no_longer_readable() 
 }
 
 #[test]
-fn healing_goes_by_counts_only_without_a_client_file_and_without_any_reading() {
-    for (has_file, was_readable, moves) in [(true, false, 0), (false, true, 0), (false, false, 4)] {
-        let (mut c, hosts) = cluster_with(&[10], |controller| {
-            if has_file {
-                controller.expect_disks();
-            }
-        });
+fn healing_waits_and_says_why_until_it_can_read_the_disks() {
+    for was_readable in [false, true] {
+        let (mut c, hosts) = cluster(&[200]);
         if was_readable {
             c.pass(5, &ALL);
         }
         ALL.iter().for_each(|id| hosts.get(*id).is_silent = true);
         c.failover();
         c.pass(40, &ALL);
-        let status = c.status();
-        assert_eq!(status.problem.contains("quorate.broker.client.config"), moves == 0);
-        assert_eq!(status.notes.concat().contains("healing plans by counts"), moves > 0);
+        assert!(c.status().problem.contains("quorate.broker.client.config"), "{was_readable}");
         c.pass(150, &[1, 2, 4]);
-        assert_eq!(c.moving().len(), moves, "{has_file} {was_readable}");
+        assert!(!c.has_plan());
+        assert!(c.status().problem.contains("cannot read the disks of brokers [1, 2, 4]"));
+        ALL.iter().for_each(|id| hosts.get(*id).is_silent = false);
+        c.pass(70, &[1, 2, 4]);
+        assert_eq!(c.moving().len(), 4);
     }
+}
+
+/// Release 0.1.5 stored healing plans by counts. An operator's plans can still be of that kind.
+#[test]
+fn a_stored_plan_by_counts_finishes_although_no_disk_can_be_read() {
+    for kind in [Kind::Heal, Kind::Drain] {
+        let (mut c, hosts) = cluster(&[200]);
+        let live = [1, 2, 4];
+        ALL.iter().for_each(|id| hosts.get(*id).is_silent = true);
+        c.pass(12, &live);
+        let layout = Layout { repair_only: true, ..layout(c.latest(), &[3]) };
+        let (plan, _) = Sizes::default().plan(&layout).unwrap();
+        let mut stored = StoredPlan::new(c.latest(), &layout, &plan, kind, 1);
+        c.set(&request(&stored.store(c.latest(), 4096, 0)));
+        c.failover();
+        // The plan outlasts the healing delay.
+        c.pass(150, &live);
+        assert_eq!((c.moving().len(), &*c.status().id), (4, "0000000000000001"));
+        for index in 0..4 {
+            assert_eq!(c.alter(index, &live).error_code, 0);
+        }
+        c.pass(50, &live);
+        assert!(!c.has_plan());
+        assert!((0..4).all(|index| !c.partition(index).replicas.contains(&3)));
+    }
+}
+
+#[test]
+fn an_interrupted_drain_by_counts_does_not_resume_without_the_disks() {
+    let (mut c, hosts) = cluster(&[200]);
+    ALL.iter().for_each(|id| hosts.get(*id).is_silent = true);
+    c.set(&edits(4, "3", &["quorate.draining=true"]));
+    c.set(&edits(4, "", &["quorate.heal.resume=3:4096:false"]));
+    c.pass(40, &ALL);
+    assert!(!c.has_plan());
+    assert!(c.status().problem.contains("its drain cannot resume"), "{:?}", c.status());
+    ALL.iter().for_each(|id| hosts.get(*id).is_silent = false);
+    c.pass(70, &ALL);
+    assert_eq!((&*c.status().kind, c.moving().len()), ("drain", 4));
 }
 
 #[test]

@@ -11,6 +11,7 @@ use quorate_wire::message::*;
 use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
 
 use super::cluster::*;
+use super::disks::healing_after;
 use crate::admin::configs::edits;
 use crate::fixtures::{creation, topic};
 
@@ -299,8 +300,7 @@ fn a_draining_broker_gets_no_new_partitions() {
 }
 
 fn healing() -> Cluster {
-    let mut c =
-        Cluster::with(33, true, |it| _ = it.set("quorate.broker.heal.after.ms", "60000").unwrap());
+    let mut c = healing_after("60000", |_| {});
     c.create(
         1,
         vec![partition(&[1, 2], &[1, 2]), partition(&[3, 4], &[3, 4]), partition(&[2], &[2])],
@@ -416,8 +416,7 @@ fn healing_displaces_a_drain_which_resumes_unless_an_operator_has_stopped_someth
 
 #[test]
 fn a_resumed_drain_moves_what_it_can_and_the_rest_is_reported() {
-    let mut c =
-        Cluster::with(33, true, |it| _ = it.set("quorate.broker.heal.after.ms", "60000").unwrap());
+    let mut c = healing_after("60000", |_| {});
     c.create(1, [&[1, 2][..], &[3, 4], &[1, 3, 4]].map(|ids| partition(ids, ids)).into());
     let live = [1, 3, 4];
     store_drain(&mut c, 4);
@@ -471,8 +470,7 @@ fn one_slow_start_is_spared_but_a_crash_loop_is_healed() {
 
 #[test]
 fn healing_drops_the_pending_moves_of_a_broker_that_is_in_sync_again() {
-    let mut c =
-        Cluster::with(33, true, |it| _ = it.set("quorate.broker.heal.after.ms", "5000").unwrap());
+    let mut c = healing_after("5000", |_| {});
     c.create(1, vec![partition(&[1, 2, 3], &[1, 2, 3]); 12]);
     c.pass(20, &[1, 2, 4]);
     c.start(3, false);

@@ -119,9 +119,6 @@ impl Run {
         let mut controller = settings.controller(config);
         self.appearances.attach(&mut controller);
         self.storage.attach(&mut controller);
-        if self.shape.has_client_file {
-            controller.expect_disks();
-        }
         if self.shape.has_http {
             controller.on_overview(drop);
         }

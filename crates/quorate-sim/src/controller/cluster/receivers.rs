@@ -1,11 +1,18 @@
 //! Brokers that the controller cannot read, or that are stalled, and the check that moves avoid them.
 
 use std::ops::Range;
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use quorate_controller::Controller;
+use quorate_controller::balance::Inquiry;
+use quorate_wire::message::{
+    DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
+};
 
 use super::Cluster;
 use crate::checkers::ensure;
 use crate::clock::{Micros, SECOND};
-use crate::controller::broker::{broker_id, broker_index};
+use crate::controller::broker::{Broker, broker_id, broker_index};
 use crate::controller::model::{Model, PartitionKey};
 use crate::controller::plans::PLAN;
 use crate::counters::Extra;
@@ -25,21 +32,34 @@ struct Faults {
 }
 
 pub(super) struct Receivers {
-    /// Whether the controllers have `quorate.broker.client.config`.
-    pub(super) has_client_file: bool,
+    /// Whether the controllers log in to the brokers, so that a wrong password affects all.
+    has_client_file: bool,
+    /// Present if the controllers can read the brokers, but the run has no model of their disks.
+    inquiries: Option<(Sender<Inquiry>, Receiver<Inquiry>)>,
     /// The percentage of operations that are such faults.
     pub(super) percent: u64,
     faults: Vec<Faults>,
 }
 
 impl Receivers {
-    /// Without a model of the disks, no broker is ever readable, so a client file stops all healing.
+    /// Without a model of the disks, the brokers are all empty, or never readable. The latter stops
+    /// all healing, and leaves only the clients' plans by counts.
     pub(super) fn new(brokers: usize, has_disks: bool, random: &mut Random) -> Receivers {
-        let unreadable = 0..if has_disks { 0 } else { Micros::MAX - RECOVERY };
+        let has_client_file = random.percent(70);
+        let is_readable = has_disks || has_client_file;
+        let unreadable = 0..if is_readable { 0 } else { Micros::MAX - RECOVERY };
         Receivers {
-            has_client_file: random.percent(if has_disks { 70 } else { 10 }),
+            has_client_file,
+            inquiries: (is_readable && !has_disks).then(channel),
             percent: random.pick(&[0, 2, 5]),
             faults: vec![Faults { unreadable, ..Faults::default() }; brokers],
+        }
+    }
+
+    pub(super) fn attach(&self, controller: &mut Controller) {
+        if let Some((sender, _)) = &self.inquiries {
+            let sender = sender.clone();
+            controller.set_disk_reader(Box::new(move |inquiry| drop(sender.send(inquiry))));
         }
     }
 
@@ -62,7 +82,42 @@ impl Receivers {
     }
 }
 
+/// Describes a broker whose replicas are all empty, and whose directories have space for anything.
+fn describe_empty(broker: &Broker, model: &Model) -> DescribeLogDirsResponse {
+    let mut response = DescribeLogDirsResponse::default();
+    for directory in broker.working_directories() {
+        let mut result = DescribeLogDirsResult::default();
+        result.log_dir = directory.to_string();
+        result.total_bytes = 1 << 40;
+        result.usable_bytes = 1 << 40;
+        for (key, _) in broker.replicas.iter().filter(|(_, own)| own.directory == directory) {
+            let Some(known) = model.topics.get(&key.0) else { continue };
+            let mut partition = DescribeLogDirsPartition::default();
+            partition.partition_index = key.1;
+            let mut topic = DescribeLogDirsTopic::default();
+            topic.name = known.name.to_string();
+            topic.partitions = vec![partition];
+            result.topics.push(topic);
+        }
+        response.results.push(result);
+    }
+    response
+}
+
 impl Cluster {
+    /// Responds to the controllers' inquiries, in a run without a model of the disks.
+    pub(super) fn tick_receivers(&self) {
+        let inquiries = self.receivers.iter().flat_map(|receivers| &receivers.inquiries);
+        for inquiry in inquiries.flat_map(|(_, receiver)| receiver.try_iter()) {
+            let broker = &self.brokers[broker_index(inquiry.broker_id)];
+            inquiry.finish(if broker.is_serving() {
+                Ok((describe_empty(broker, self.timeline.latest()), true))
+            } else {
+                Err("connection refused".to_owned())
+            });
+        }
+    }
+
     /// Stalls a broker or makes it unreadable. A wrong password makes all brokers unreadable.
     pub(super) fn disturb_receiver(&mut self, index: usize, random: &mut Random) {
         let now = self.now;
@@ -115,20 +170,13 @@ impl Cluster {
         let is_unreadable = |faults: &Faults| {
             faults.unreadable.contains(&now) && faults.unreadable.start + NOTICED < now
         };
-        // Healing goes by counts only if the controller has no client file, and can read no broker.
-        let is_any_readable = before.brokers.keys().any(|id| {
-            before.is_active(*id)
-                && self.brokers[broker_index(*id)].is_serving()
-                && !receivers.may_be_unread(*id, now)
-        });
-        let needs_reading = heals && (receivers.has_client_file || is_any_readable);
         let old = &before.partitions[&key].replicas;
         let new =
             Vec::from_iter(after.partitions[&key].adding.iter().filter(|id| !old.contains(id)));
         for id in &new {
             let faults = &receivers.faults[broker_index(**id)];
             ensure(!is_stalled(faults), || format!("{key:?} moves to the stalled broker {id}"))?;
-            ensure(!(needs_reading && is_unreadable(faults)), || {
+            ensure(!(heals && is_unreadable(faults)), || {
                 format!("healing moves {key:?} to the unreadable broker {id}")
             })?;
         }

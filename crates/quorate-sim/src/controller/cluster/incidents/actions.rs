@@ -94,8 +94,7 @@ impl Cluster {
         let is_stalled = self.due_since(run, lag).is_some_and(|since| own.stuck.holds_since(since));
         ensure(!is_stalled, || format!("a move to the stalled broker {id} starts"))?;
         let plan = self.timeline.latest().plan_configs.get(PLAN);
-        let needs_sizes =
-            run.shape.has_client_file && plan.is_some_and(|plan| plan.contains("kind=heal"));
+        let needs_sizes = plan.is_some_and(|plan| plan.contains("kind=heal"));
         let since = run.truth.settled_at.saturating_sub(RECENT * lag);
         ensure(!(needs_sizes && own.unreadable.holds_since(since)), || {
             format!("healing starts a move to broker {id}, whose free space is unknown")
