@@ -33,10 +33,11 @@ pub use self::condition::{Condition, Permission, format_registered};
 pub(crate) use self::condition::{conditions_in_log, select_listed};
 pub(crate) use self::demotion::is_demoted;
 use self::detector::Detector;
+pub(crate) use self::evidence::Floor;
 pub use self::evidence::{EarlyFencing, Evidence};
 pub(crate) use self::heartbeat::heartbeat;
-pub(crate) use self::impaired::Impairment;
 use self::impaired::Impairments;
+pub(crate) use self::impaired::{Impairment, Veto};
 use self::offsets::Offsets;
 pub(crate) use self::registration::{register, unregister};
 use self::removal::FenceReason;
@@ -165,7 +166,6 @@ impl Brokers {
             }
         }
         self.detector.check(turn, &self.sessions, &mut self.removals);
-        self.check_isolated(turn);
         self.update_ranking(turn);
         let is_due = |&work: &Work| self.due(work).is_some_and(|due| due <= now);
         let Some(index) = self.rotation.iter().position(is_due) else { return };

@@ -12,11 +12,11 @@ use crate::activation::Role;
 use crate::active::Active;
 use crate::census::Waiter;
 use crate::error::ApiError;
-use crate::health::Judge;
+use crate::health::{Judge, format_partitions};
 use crate::partitions::Updater;
 use crate::request::Reply;
 use crate::turn::Turn;
-use crate::{BrokerOverview, EarlyFencing};
+use crate::{BrokerOverview, EarlyFencing, Evidence};
 
 /// The size limit of a request, which has one number.
 pub(crate) const MAX_REQUEST_BYTES: usize = 64 << 10;
@@ -64,7 +64,9 @@ fn describe(active: &Active, turn: &mut Turn<'_, '_>, only: i32) -> DescribeBrok
     let judge = Judge::of_active(turn, &active.brokers);
     let mut response = DescribeBrokersResponse::default();
     let selected = if only == -1 {
-        response.health = Some(turn.requests.health.describe(&judge, Some(active)));
+        let mut health = turn.requests.health.describe(&judge, Some(active));
+        health.information.extend(describe_wait_for_sessions(turn));
+        response.health = Some(health);
         judge.list(MAX_BROKERS)
     } else {
         Vec::from_iter(latest.broker(only).map(|broker| (broker, judge.condition(broker))))
@@ -78,9 +80,8 @@ fn describe(active: &Active, turn: &mut Turn<'_, '_>, only: i32) -> DescribeBrok
         response.brokers.push(broker(active, turn, &view));
     }
     let early = &config.early_fencing;
+    let relies_on_suspicion = early.is_enabled && early.silence_timeout.is_some();
     for broker in &mut response.brokers {
-        let relies_on_suspicion =
-            early.is_enabled && (early.silence_timeout.is_some() || !broker.is_probed);
         if relies_on_suspicion
             && let Some(name) = broker.critical.as_ref().and_then(|it| it.examples.first())
         {
@@ -89,6 +90,25 @@ fn describe(active: &Active, turn: &mut Turn<'_, '_>, only: i32) -> DescribeBrok
         }
     }
     response
+}
+
+/// Names a partition for whose sake a dead broker would not be fenced early. This is no finding,
+/// because a healthy cluster can have an unreplicated topic.
+fn describe_wait_for_sessions(turn: &Turn<'_, '_>) -> Option<String> {
+    if !turn.config.early_fencing.is_enabled || Evidence::Refused.floor(turn.latest()).is_none() {
+        return None;
+    }
+    let counts = turn.requests.census.counts.as_ref()?;
+    let mut needed = counts.brokers.iter().filter(|(_, own)| own.last_in_sync.count > 0);
+    let (id, own) = needed.next()?;
+    Some(format!(
+        "broker {id} has the last in-sync replica of {}, and the cluster has transactions. If such \
+         a broker crashes, all its partitions wait for its session to end, as under Kafka (such \
+         brokers: {}). For early fencing, give each partition a second in-sync replica, as with \
+         `quorate topic replicas`. See docs/operating/fencing.md",
+        format_partitions(&own.last_in_sync),
+        1 + needed.count()
+    ))
 }
 
 fn broker(active: &Active, turn: &Turn<'_, '_>, view: &BrokerOverview) -> DescribedBroker {

@@ -216,7 +216,7 @@ pub(crate) fn partition_name(latest: &Metadata, id: PartitionId) -> String {
     format!("{}-{}", shorten(latest.topic(id.topic).map_or("", |it| it.name())), id.index)
 }
 
-fn format_partitions(PartitionCount { count, examples, .. }: &PartitionCount) -> String {
+pub(crate) fn format_partitions(PartitionCount { count, examples, .. }: &PartitionCount) -> String {
     match (count, examples.first()) {
         (_, None) => "no partition at present".to_owned(),
         (1, Some(name)) => format!("partition {name}"),

@@ -12,7 +12,7 @@ use quorate_metadata::Metadata;
 use quorate_wire::Uuid;
 
 pub(crate) use self::assignment::Assigner;
-pub(crate) use self::create::create;
+pub(crate) use self::create::{TRANSACTION_TOPIC, create};
 pub(crate) use self::create_partitions::create_partitions;
 pub(crate) use self::defaults::TopicDefaults;
 pub(crate) use self::delete::delete;

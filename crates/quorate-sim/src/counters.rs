@@ -206,10 +206,11 @@ counters! {
     FencedDisconnected "fencing: connections closed";
     FencedSilent "fencing: broker silent";
     FalseAlarm "fencing: broker was alive";
+    LieOffline "fencing: offline without transactions";
     Demoted "fencing: broker demoted";
     DemotedHandover "fencing: demoted leader replaced";
     StalledFenced "impaired: stalled broker fenced";
-    IsolatedReplaced "impaired: isolated leader replaced";
+    StallOffline "impaired: offline without transactions";
     CopyStarted "disks: copy started";
     HeldForSpace "disks: move held for space";
     ReceiverAvoided "disks: move beside a stalled or unreadable broker";
@@ -220,7 +221,6 @@ counters! {
     CopyFinished "incidents: planned copy finished";
     FencedEarly "incidents: dead broker fenced early";
     FencedAsStalled "incidents: stalled broker fenced";
-    LeaderReplaced "incidents: isolated leader replaced";
     VoterReplaced "incidents: spare becomes a voter";
     DownReported "incidents: down broker reported";
     StallReported "incidents: stalled broker reported";

@@ -11,6 +11,7 @@ pub(crate) mod observe;
 pub(crate) mod requests;
 pub(crate) mod topics;
 mod transactions;
+pub(crate) mod writer;
 
 use std::fs;
 use std::ops::{Deref, DerefMut};

@@ -4,6 +4,7 @@
 //! session. Steps that must fence run with a session that outlasts every wait.
 
 mod crash;
+mod harmless;
 mod site;
 mod steady;
 
@@ -18,8 +19,14 @@ use crate::confine::{self, Confined, Users};
 
 const KAFKA: &str = VERSIONS[0];
 
-pub(crate) const CASES: &[Confined] =
-    &[("steady", steady), ("crash", crash), ("ssl-proxy", ssl_proxy), ("sasl-ssl", sasl_ssl)];
+pub(crate) const CASES: &[Confined] = &[
+    ("steady", steady),
+    ("crash", crash),
+    ("ssl-proxy", ssl_proxy),
+    ("sasl-ssl", sasl_ssl),
+    ("sidecar", sidecar),
+    ("closed-connections", closed_connections),
+];
 
 /// Flags of `cargo xtask fencing`.
 #[derive(Args)]
@@ -60,6 +67,21 @@ fn crash(stage: &Stage) -> Result<()> {
     site.unchanged_by("a second process with the same id", crash::duplicate)?;
     site.step("a false alarm", crash::false_alarm)?;
     site.step("a Java successor", crash::java_successor)?;
+    site.finish()
+}
+
+fn sidecar(stage: &Stage) -> Result<()> {
+    let mut site = Site::start(stage, Protocol::Plaintext, Route::Sidecar)?;
+    site.restart_controllers(crash::LONG_SESSION)?;
+    site.unchanged_by("a sidecar restarts during a commit", harmless::commit_without_sidecar)?;
+    site.step("a killed broker whose partitions have other replicas", crash::kill)?;
+    site.step("a killed broker with an unreplicated topic", harmless::kill_last_replica)?;
+    site.finish()
+}
+
+fn closed_connections(stage: &Stage) -> Result<()> {
+    let mut site = Site::start(stage, Protocol::Plaintext, Route::Proxied)?;
+    site.unchanged_by("a leader loses the controllers", harmless::write_without_controllers)?;
     site.finish()
 }
 

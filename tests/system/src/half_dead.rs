@@ -1,7 +1,7 @@
 //! `cargo xtask half-dead`: voters and real brokers that are neither healthy nor dead.
 //!
 //! `table` checks that every fault that clients or ISRs show is reported. `failover` checks that
-//! the controller fails over from an impaired broker, and from no healthy one. `stops` stops a
+//! the controller fences a stalled broker, and no healthy one. `stops` stops a
 //! broker while another one is stalled, or will be busy. `pairs` draws two overlapping faults from
 //! the table, and judges what `doctor` and `can-stop` say.
 
@@ -10,7 +10,6 @@ mod pairs;
 mod site;
 mod stops;
 mod table;
-mod writer;
 
 use clap::Args;
 use quorate_testkit::kafka::VERSIONS;

@@ -67,7 +67,10 @@ pub(crate) fn examine(view: &DescribeBrokersResponse) -> (Vec<Finding>, Vec<Stri
             true => format!("the leader cannot probe these brokers: {}", join_ids(unprobed)),
             false => "the leader's configuration turns probes off".to_owned(),
         };
-        facts.push(format!("{reason}. It takes seconds longer to notice a crash. {SEE_MANUAL}"));
+        facts.push(format!(
+            "{reason}. Without a probe or a silence timeout, a crashed broker is fenced only when \
+             its session ends. {SEE_MANUAL}"
+        ));
     }
     (warnings, facts)
 }

@@ -14,10 +14,9 @@ pub(crate) fn is_demoted(metadata: &Metadata, broker: i32) -> bool {
 }
 
 impl Brokers {
-    /// Starts moving leaderships if a broker's config, or its isolation, has demoted or promoted it.
+    /// Starts moving leaderships if a broker's config has demoted or promoted it.
     pub(crate) fn update_demotion(&mut self, turn: &Turn<'_, '_>, broker: i32) {
-        let is_demoted =
-            is_demoted(turn.latest(), broker) || self.impairments.isolated == Some(broker);
+        let is_demoted = is_demoted(turn.latest(), broker);
         if is_demoted == self.removals.demoted.contains(&broker) {
             return;
         }

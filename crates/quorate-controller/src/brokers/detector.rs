@@ -8,7 +8,7 @@ use quorate_core::{Instant, RateLimit};
 use quorate_metadata::Broker;
 use tracing::{info, warn};
 
-use super::evidence::{EarlyFencing, Evidence, Grounds, History};
+use super::evidence::{EarlyFencing, Evidence, Floor, Grounds, History};
 use super::removal::{FenceReason, Removals};
 use super::sessions::Sessions;
 use crate::monitor::{Listener, Observation};
@@ -66,8 +66,9 @@ struct Watch {
     is_proven: Option<bool>,
     accepts: bool,
     is_fenced_early: bool,
-    /// Set after a partition needed the broker, to the time of the next attempt.
-    retry_at: Option<Instant>,
+    /// The evidence of the last search for a partition that needs the broker, and the time of the
+    /// next search. Other evidence has another floor, and does not wait.
+    retry: Option<(Evidence, Instant)>,
 }
 
 impl Watch {
@@ -138,8 +139,7 @@ impl Detector {
         }
         let previous = watch.last_heartbeat();
         watch.heartbeat = Some((arrival, previous.map_or(Duration::ZERO, |at| arrival.since(at))));
-        (watch.refused, watch.closed, watch.disconnected, watch.retry_at) =
-            (None, None, None, None);
+        (watch.refused, watch.closed, watch.disconnected, watch.retry) = (None, None, None, None);
         watch.is_proven = None;
         if previous.is_none() {
             self.wake(now);
@@ -240,15 +240,17 @@ impl Detector {
         };
         (self.last_check, self.next_check) = (now, Some(now + interval));
         for (id, seen) in running {
-            match self.grounds(turn, id, seen, census) {
-                Some(grounds) if !self.allows(now, id, grounds.evidence()) => {}
-                Some(grounds @ Grounds::Refused(_)) => {
-                    let contact = sessions.last_contact(id).unwrap_or(now);
-                    removals.may_return.insert(id, contact + config.broker_session_timeout);
-                    removals.fence(id, FenceReason::Early(grounds))
-                }
-                Some(grounds) => self.suspect(turn, removals, id, grounds),
-                None => {}
+            let Some(grounds) = self.grounds(turn, id, seen, census) else { continue };
+            if !self.allows(now, id, grounds.evidence()) {
+                continue;
+            }
+            // This also covers a broker that is not fenced now, and then registers early.
+            if grounds.evidence().is_proof() {
+                let contact = sessions.last_contact(id).unwrap_or(now);
+                removals.may_return.insert(id, contact + config.broker_session_timeout);
+            }
+            if self.can_spare(turn, removals, id, grounds) {
+                removals.fence(id, FenceReason::Early(grounds));
             }
         }
     }
@@ -283,6 +285,9 @@ impl Detector {
             if watch.accepts && now.since(since) >= RECONNECT {
                 turn.requests.monitor.iter_mut().for_each(|monitor| monitor.recheck(id));
             }
+            // A broker that runs cannot read its fencing without a connection, and acknowledges
+            // `acks=1` messages that are then lost. Only an operator can accept that risk.
+            turn.config().early_fencing.silence_timeout?;
             let is_overdue = now.since(since).min(trusted_for) >= watch.reconnect_timeout();
             return (is_overdue && !watch.accepts).then(|| Grounds::Disconnected(now.since(since)));
         }
@@ -292,24 +297,44 @@ impl Detector {
             .then_some(Grounds::Silent(silent_for))
     }
 
-    /// Starts fencing a broker on weak evidence, if every partition can do without it.
-    fn suspect(&mut self, turn: &Turn<'_, '_>, removals: &mut Removals, id: i32, grounds: Grounds) {
-        let Some(watch) = self.watches.get_mut(&id) else { return };
-        if watch.retry_at.is_some_and(|at| turn.now() < at) {
-            return;
+    /// Whether every partition stays at the floor of this evidence without the broker.
+    fn can_spare(
+        &mut self,
+        turn: &Turn<'_, '_>,
+        removals: &Removals,
+        id: i32,
+        grounds: Grounds,
+    ) -> bool {
+        let latest = turn.latest();
+        let evidence = grounds.evidence();
+        let Some(floor) = evidence.floor(latest) else { return true };
+        // A controlled shutdown takes the broker out of all its ISRs anyway.
+        if floor == Floor::OneReplica && !latest.broker(id).is_some_and(Broker::is_active) {
+            return true;
         }
-        let is_first = watch.retry_at.replace(turn.now() + IDLE_INTERVAL).is_none();
-        match Updater::new(turn, removals).first_that_needs(id) {
-            None => removals.fence(id, FenceReason::Early(grounds)),
-            Some((topic, partition)) if is_first => info!(
+        let Some(watch) = self.watches.get_mut(&id) else { return false };
+        let retry = watch.retry.filter(|(earlier, _)| *earlier == evidence);
+        if retry.is_some_and(|(_, at)| turn.now() < at) {
+            return false;
+        }
+        watch.retry = Some((evidence, turn.now() + IDLE_INTERVAL));
+        let Some(needy) = Updater::new(turn, removals).first_that_needs(id, floor) else {
+            return true;
+        };
+        if retry.is_none() {
+            let topic = latest.topic(needy.topic).map_or("", |topic| topic.name());
+            let harm = match floor {
+                Floor::MinIsr => "fall below its minimum ISR",
+                Floor::OneReplica => "lose its last in-sync replica in a cluster with transactions",
+            };
+            info!(
                 broker = id,
                 ?topic,
-                partition,
-                "not fencing broker early, because a partition would fall below its minimum ISR: \
-                 {grounds}"
-            ),
-            Some(_) => {}
+                partition = needy.index,
+                "not fencing broker early, because a partition would {harm}: {grounds}"
+            );
         }
+        false
     }
 }
 

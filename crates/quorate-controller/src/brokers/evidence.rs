@@ -5,8 +5,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use quorate_core::Instant;
+use quorate_metadata::Metadata;
 
 use crate::ControllerConfig;
+use crate::topics::TRANSACTION_TOPIC;
 
 const MIN_BACKOFF: Duration = Duration::from_secs(60);
 const MAX_BACKOFF: Duration = Duration::from_secs(3600);
@@ -17,7 +19,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(3600);
 pub enum Evidence {
     /// It had no connection, and a listener that had accepted a probe refused the next one.
     Refused,
-    /// Its connections stayed closed for longer than a running broker needs to reconnect.
+    /// Its connections stayed closed for longer than a running broker needs to reconnect. This
+    /// counts only if `quorate.broker.silence.timeout.ms` is set.
     Disconnected,
     /// It sent no request for `quorate.broker.silence.timeout.ms`.
     Silent,
@@ -42,6 +45,27 @@ impl Evidence {
     pub(super) fn is_proof(self) -> bool {
         matches!(self, Evidence::Refused | Evidence::Stalled)
     }
+
+    /// Returns what a fencing on this evidence must leave of each partition.
+    pub(crate) fn floor(self, latest: &Metadata) -> Option<Floor> {
+        if !self.is_proof() {
+            return Some(Floor::MinIsr);
+        }
+        // A coordinator skips the marker of a partition that has no leader (KAFKA-20734), so a
+        // false proof would commit a part of a transaction for good. A controller cannot tell which
+        // brokers have the fix, because they do not report their patch release.
+        latest.topic_by_name(TRANSACTION_TOPIC).map(|_| Floor::OneReplica)
+    }
+}
+
+/// The in-sync replicas that an early fencing must leave to each partition. If a partition would
+/// have fewer, the broker is fenced only when its session ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Floor {
+    /// One, so that the partition keeps a leader.
+    OneReplica,
+    /// Its minimum ISR, so that the partition keeps taking writes.
+    MinIsr,
 }
 
 impl fmt::Display for Evidence {

@@ -1,41 +1,37 @@
-//! Fails over from a broker that sends heartbeats but does not work: it fences one that has stalled,
-//! and replaces a leader that its followers cannot reach. `docs/protocol/fencing.md` has the
+//! Fences a broker that sends heartbeats, but has stalled. `docs/protocol/fencing.md` has the
 //! argument for each rule.
 //!
-//! Differs from Kafka, where both faults last until an operator acts.
+//! Differs from Kafka, where that fault lasts until an operator acts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::Instant;
 use quorate_metadata::{Broker, Metadata, Partition, PartitionId};
 use quorate_wire::message::BrokerHeartbeatRequest;
-use tracing::warn;
 
 use super::Brokers;
-use super::evidence::Grounds;
+use super::evidence::{Evidence, Grounds};
 use super::offsets::Mark;
 use super::progress::{PROMPT, Progress};
 use super::removal::FenceReason;
 use crate::partitions::Updater;
 use crate::turn::Turn;
 
-/// The first and the longest demotion of an isolated leader, in `replica.lag.time.max.ms`.
-const MIN_DEMOTION: u32 = 10;
-const MAX_DEMOTION: u32 = 640;
-
 #[derive(Default)]
 pub(super) struct Impairments {
     pub(super) progress: BTreeMap<i32, Progress>,
-    /// For each stalled broker that must not be fenced: the partition, and the time to look again.
-    vetoes: BTreeMap<i32, (PartitionId, Instant)>,
-    /// The leader that is demoted because it was about to drop all its followers.
-    pub(super) isolated: Option<i32>,
-    /// The followers that it was about to drop.
-    successors: BTreeSet<i32>,
-    /// The end and the length of the latest such demotion.
-    demoted_until: Instant,
-    demotion: Duration,
+    /// For each stalled broker that must not be fenced: the reason, and the time to look again.
+    vetoes: BTreeMap<i32, (Veto, Instant)>,
+}
+
+/// A partition whose last in-sync replica is on a stalled broker, and prevents its fencing.
+#[derive(Clone, Copy)]
+pub(crate) enum Veto {
+    /// The partition would get an unclean election.
+    UncleanElection(PartitionId),
+    /// The partition could miss the marker of a transaction.
+    Transactions(PartitionId),
 }
 
 /// A running broker's progress according to its heartbeats, and the state of its failover.
@@ -58,9 +54,7 @@ pub(crate) struct Impairment {
     /// Whether it stays fenced until it applies the log.
     pub(crate) is_held: bool,
     /// The partition that prevents its fencing.
-    pub(crate) veto: Option<PartitionId>,
-    /// The end of its demotion as an isolated leader.
-    pub(crate) demoted_until: Option<Instant>,
+    pub(crate) veto: Option<Veto>,
 }
 
 impl Impairment {
@@ -96,14 +90,23 @@ impl Brokers {
         }
         let veto = self.impairments.vetoes.remove(&id);
         let Some(since) = self.confirmed_stall(turn, id) else { return };
-        let look =
-            || Some((Updater::new(turn, &self.removals).first_unclean_without(id)?, session_end));
+        let look = || Some((self.find_veto(turn, id)?, session_end));
         if let Some(veto) = veto.filter(|(_, until)| now < *until).or_else(look) {
             self.impairments.vetoes.insert(id, veto);
             return;
         }
         self.removals.may_return.insert(id, session_end);
         self.removals.fence(id, FenceReason::Early(Grounds::Stalled(now.since(since))));
+    }
+
+    /// Visits all partitions of a stalled broker.
+    fn find_veto(&self, turn: &Turn<'_, '_>, id: i32) -> Option<Veto> {
+        let mut updater = Updater::new(turn, &self.removals);
+        if let Some(partition) = updater.first_unclean_without(id) {
+            return Some(Veto::UncleanElection(partition));
+        }
+        let floor = Evidence::Stalled.floor(turn.latest())?;
+        updater.first_that_needs(id, floor).map(Veto::Transactions)
     }
 
     /// Returns the start of a broker's stall, if the other brokers confirm that it is at fault.
@@ -139,89 +142,6 @@ impl Brokers {
         }
     }
 
-    /// Records that some of a leader's partitions have regained their minimum ISR.
-    pub(crate) fn on_writable_again(&mut self, turn: &Turn<'_, '_>, leader: i32, partitions: u64) {
-        if let Some(progress) = self.impairments.progress.get_mut(&leader) {
-            progress.on_writable_again(turn, partitions);
-        }
-    }
-
-    /// Whether a follower should take over from a leader that proposes an ISR of only itself.
-    /// `has_begun` says that an earlier entry of the same request has led to a handover.
-    pub(crate) fn should_hand_over(
-        &self,
-        turn: &Turn<'_, '_>,
-        updater: &mut Updater<'_, '_, '_>,
-        partition: Partition<'_>,
-        has_begun: bool,
-    ) -> bool {
-        let (leader, Impairments { progress, isolated, .. }) =
-            (partition.leader(), &self.impairments);
-        if !turn.config.impaired_failover
-            || partition.is_reassigning()
-            || self.removals.catching_up.contains(&partition.id())
-        {
-            return false;
-        }
-        let followers = Vec::from_iter(updater.others_in_sync(partition, leader));
-        let is_sound = |id: &i32| {
-            let is_recent = |at: Instant| turn.now().since(at) < 2 * turn.config.replica_lag;
-            progress.get(id).is_some_and(|it| {
-                it.is_steady(turn)
-                    && it.drops.iter().all(|(by, (at, _))| *by == leader || !is_recent(*at))
-            })
-        };
-        let is_excused =
-            progress.get(&leader).is_some_and(|own| own.may_have_busy_followers(turn.now()));
-        // While one leader is demoted, the shrinks of others are accepted, or leaderships would circle.
-        let is_at_fault = match isolated {
-            Some(id) => *id == leader,
-            None if has_begun => true,
-            None => followers.len() >= 2 && updater.min_isr(partition) > 1 && !is_excused,
-        };
-        is_at_fault
-            && followers.iter().all(is_sound)
-            && followers.iter().any(|id| !self.removals.demoted.contains(id))
-    }
-
-    /// Demotes a leader after a handover, which moves its other partitions too.
-    pub(crate) fn on_isolated(
-        &mut self,
-        turn: &Turn<'_, '_>,
-        broker: i32,
-        successors: BTreeSet<i32>,
-    ) {
-        let (state, lag) = (&mut self.impairments, turn.config.replica_lag);
-        if state.isolated.replace(broker).is_some() {
-            return;
-        }
-        state.successors = successors;
-        let (least, most) = (lag * MIN_DEMOTION, lag * MAX_DEMOTION);
-        let is_repeat = turn.now().since(state.demoted_until) < most;
-        state.demotion = if is_repeat { (state.demotion * 2).clamp(least, most) } else { least };
-        state.demoted_until = turn.now() + state.demotion;
-        warn!(
-            broker,
-            demotion = ?state.demotion,
-            "replacing an isolated leader: none of its followers keeps up; its latest acks=1 \
-             messages are lost"
-        );
-        self.update_demotion(turn, broker);
-    }
-
-    /// Ends that demotion when its time is over, the broker stops, or its followers stall.
-    pub(super) fn check_isolated(&mut self, turn: &Turn<'_, '_>) {
-        let Impairments { successors, progress, demoted_until, .. } = &self.impairments;
-        // A follower whose data disk hangs stalls only when it applies the handover.
-        let has_stalled = |id| progress.get(id).is_some_and(|it| it.stalled_since(turn).is_some());
-        let is_over = *demoted_until <= turn.now() || successors.iter().all(has_stalled);
-        let has_ended =
-            |id: &mut i32| is_over || turn.latest().broker(*id).is_none_or(Broker::is_fenced);
-        if let Some(broker) = self.impairments.isolated.take_if(has_ended) {
-            self.update_demotion(turn, broker);
-        }
-    }
-
     /// Returns `None` unless the broker is unfenced, or is held after a stall.
     pub(crate) fn impairment(&self, broker: &Broker) -> Option<Impairment> {
         let id = broker.id();
@@ -233,8 +153,7 @@ impl Brokers {
         }
         Some(Impairment {
             is_held,
-            veto: state.vetoes.get(&id).map(|(partition, _)| *partition),
-            demoted_until: (state.isolated == Some(id)).then_some(state.demoted_until),
+            veto: state.vetoes.get(&id).map(|(veto, _)| *veto),
             ..progress.describe()
         })
     }

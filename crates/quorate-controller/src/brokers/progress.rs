@@ -18,10 +18,6 @@ const TIME_PER_CHANGE: Duration = Duration::from_millis(200);
 /// A healthy broker applies a record within this time, or at least by its next heartbeat.
 pub(super) const PROMPT: Duration = Duration::from_millis(1500);
 
-/// The time after a leader's work, in `replica.lag.time.max.ms`, in which the same work of its
-/// followers can get them dropped: two of their Fetch responses, each noticed within 1.5 times that.
-const FOLLOWERS_WORK: u32 = 3;
-
 /// The committed log at the time of a heartbeat.
 #[derive(Clone, Copy)]
 struct Target {
@@ -66,11 +62,6 @@ pub(super) struct Progress {
     unchanged_since: Option<Instant>,
     /// Since when its heartbeats have been regular, and its metadata current.
     steady_since: Instant,
-    /// Until then, its followers can be busy with the leaderships that have kept it busy.
-    followers_busy_until: Instant,
-    /// The number of its partitions that have regained their minimum ISR, and since when it counts.
-    writable_again: u64,
-    writable_again_since: Instant,
     /// Each leader's latest removal of this broker from an ISR.
     pub(super) drops: BTreeMap<i32, (Instant, PartitionId)>,
 }
@@ -103,9 +94,6 @@ impl Progress {
             allowance: Duration::ZERO,
             unchanged_since: None,
             steady_since: turn.now(),
-            followers_busy_until: Instant::default(),
-            writable_again: 0,
-            writable_again_since: turn.now(),
             drops: BTreeMap::new(),
         }
     }
@@ -149,30 +137,6 @@ impl Progress {
             self.steady_since = now;
         }
         self.update_work(turn, request.broker_id);
-        // A follower syncs the same files as its new leader, but in a thread that no heartbeat shows.
-        // Only the leader's own delay tells whether the disks are slow enough for that to matter.
-        let replica_lag = turn.config.replica_lag;
-        let has_much_work = self.allowance >= turn.config.broker_session_timeout + replica_lag;
-        if has_much_work && self.lag() > tolerance(turn.config) {
-            self.followers_busy_until = now + FOLLOWERS_WORK * replica_lag;
-        }
-    }
-
-    /// A follower syncs for a new leader epoch at the epoch's first message. A partition below its
-    /// minimum ISR can have had none, so that this work begins only now, for all of them at once.
-    pub(super) fn on_writable_again(&mut self, turn: &Turn<'_, '_>, partitions: u64) {
-        let replica_lag = turn.config.replica_lag;
-        let work_ends = turn.now() + FOLLOWERS_WORK * replica_lag;
-        if turn.now().since(self.writable_again_since) > FOLLOWERS_WORK * replica_lag {
-            self.writable_again = 0;
-        }
-        if self.writable_again == 0 {
-            self.writable_again_since = turn.now();
-        }
-        self.writable_again += partitions;
-        if time_for(self.writable_again) >= replica_lag {
-            self.followers_busy_until = work_ends;
-        }
     }
 
     fn update_work(&mut self, turn: &Turn<'_, '_>, broker: i32) {
@@ -228,16 +192,6 @@ impl Progress {
 
     fn is_current(&self, turn: &Turn<'_, '_>) -> bool {
         self.lag().max(turn.now().since(self.heard_at)) <= tolerance(turn.config)
-    }
-
-    /// Whether it has been current for as long as a leader waits before it drops a follower.
-    pub(super) fn is_steady(&self, turn: &Turn<'_, '_>) -> bool {
-        self.is_current(turn) && self.steady_since + turn.config.replica_lag <= turn.now()
-    }
-
-    /// Whether its followers may be too busy with its new leaderships to fetch.
-    pub(super) fn may_have_busy_followers(&self, now: Instant) -> bool {
-        now < self.followers_busy_until
     }
 
     /// Whether it has been current for the second half of another broker's stall. Records that have

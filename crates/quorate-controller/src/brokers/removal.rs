@@ -4,8 +4,8 @@
 //! - From the start of a removal, the affected replicas cannot lead or join an ISR, and those that
 //!   may have lost messages cannot join an ELR. One pass therefore finds them all.
 //! - A broker has at most one removal. A further cause joins it and restarts the pass.
-//! - Until its record is written, a fencing without proof is abandoned as soon as a partition needs
-//!   the broker.
+//! - Until its record is written, an early fencing is abandoned as soon as a partition would fall
+//!   below the [`Floor`] of its evidence.
 //! - A demotion is a pass without another cause. It moves only leaderships.
 
 mod steps;
@@ -19,7 +19,7 @@ use quorate_wire::message::{BrokerRegistrationRequest, UnregisterBrokerRequest};
 use tracing::{info, warn};
 
 use self::steps::Phase;
-use super::evidence::Grounds;
+use super::evidence::{Floor, Grounds};
 use super::is_demoted;
 use super::waits::Waits;
 use crate::request::Responder;
@@ -38,6 +38,16 @@ pub(super) enum FenceReason {
 impl FenceReason {
     fn is_suspicion(self) -> bool {
         matches!(self, FenceReason::Early(grounds) if !grounds.evidence().is_proof())
+    }
+
+    /// Whether this reason takes the place of the reason of a pending fencing. An early fencing can
+    /// be abandoned, which must not drop a stronger reason such as the end of the session.
+    fn outranks(self, pending: FenceReason) -> bool {
+        match (self, pending) {
+            (FenceReason::Early(_), _) => pending.is_suspicion() && !self.is_suspicion(),
+            (_, FenceReason::Early(_)) => true,
+            _ => false,
+        }
     }
 }
 
@@ -71,7 +81,7 @@ struct Removal {
     unregistrations: Vec<Responder<UnregisterBrokerRequest>>,
     /// The previous incarnation did not shut down cleanly, so the broker may have lost messages.
     is_unclean: bool,
-    /// Set by a updater that has kept a suspected broker available for a partition.
+    /// Set by an updater that has kept a suspected broker available for a partition.
     is_needed: Cell<bool>,
     /// Whether the log can hold some of its records.
     has_begun: bool,
@@ -105,29 +115,40 @@ impl Removals {
         }
     }
 
-    /// The brokers that would be active, but are being fenced without proof.
-    pub(crate) fn suspects(&self, latest: &Metadata) -> Vec<i32> {
-        let suspected = self.by_broker.iter().filter(|(_, removal)| {
-            removal.is_suspected()
-                && removal.registration.is_none()
-                && removal.unregistrations.is_empty()
-        });
-        let is_active = |id: &i32| latest.broker(*id).is_some_and(Broker::is_active);
-        suspected.map(|(id, _)| *id).filter(is_active).collect()
+    /// The brokers that would be active but for an early fencing that has a floor.
+    pub(crate) fn suspects(&self, latest: &Metadata) -> Vec<(i32, Floor)> {
+        self.by_broker.keys().filter_map(|&id| Some((id, self.floor(latest, id)?))).collect()
     }
 
-    /// Records that a partition needs a suspected broker, which ends the suspicion at its next step.
+    /// Returns the floor of a broker's early fencing, unless the broker leaves its ISRs anyway.
+    fn floor(&self, latest: &Metadata, broker: i32) -> Option<Floor> {
+        let removal = self.by_broker.get(&broker)?;
+        let Some(FenceReason::Early(grounds)) = removal.fence else { return None };
+        let would_stay = removal.registration.is_none()
+            && removal.unregistrations.is_empty()
+            && latest.broker(broker).is_some_and(Broker::is_active);
+        if would_stay { grounds.evidence().floor(latest) } else { None }
+    }
+
+    /// Records that a partition needs a suspected broker, which ends its fencing at the next step.
     pub(crate) fn keep(&self, broker: i32) {
         self.by_broker.get(&broker).into_iter().for_each(|removal| removal.is_needed.set(true));
     }
 
-    /// Abandons a fencing without proof, and returns whether there was one. The partitions' leaders
-    /// add the broker to the ISRs again.
-    pub(super) fn end_suspicion(&mut self, broker: i32) -> bool {
-        let Some(removal) = self.by_broker.get_mut(&broker).filter(|it| it.is_suspected()) else {
+    /// Abandons a fencing without proof, because the broker has sent a heartbeat.
+    pub(super) fn end_suspicion(&mut self, broker: i32) {
+        if self.by_broker.get(&broker).is_some_and(Removal::is_suspected) {
+            self.abandon_early_fencing(broker);
+        }
+    }
+
+    /// Returns whether there was an early fencing. The partitions' leaders add the broker to the
+    /// ISRs again.
+    fn abandon_early_fencing(&mut self, broker: i32) -> bool {
+        let Some(removal) = self.by_broker.get_mut(&broker) else { return false };
+        if removal.fence.take_if(|reason| matches!(reason, FenceReason::Early(_))).is_none() {
             return false;
-        };
-        removal.fence = None;
+        }
         removal.is_needed.set(false);
         info!(broker, "abandoned an early fencing: the broker is alive, or a partition needs it");
         true
@@ -221,8 +242,11 @@ impl Removals {
 
     pub(super) fn fence(&mut self, broker: i32, reason: FenceReason) {
         let current = self.by_broker.get(&broker).and_then(|removal| removal.fence);
-        if current.is_none_or(|current| current.is_suspicion() && !reason.is_suspicion()) {
-            self.start(broker).fence = Some(reason);
+        if current.is_none_or(|current| reason.outranks(current)) {
+            let removal = self.start(broker);
+            removal.fence = Some(reason);
+            // The pass starts again, and judges each partition by the new reason.
+            removal.is_needed.set(false);
         }
     }
 

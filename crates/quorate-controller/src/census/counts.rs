@@ -34,6 +34,8 @@ pub(crate) struct BrokerCounts {
     pub(crate) replicas: usize,
     /// The partitions that would be offline or below their minimum ISR without this broker.
     pub(crate) critical: PartitionCount,
+    /// The partitions that would be offline without this broker.
+    pub(crate) last_in_sync: PartitionCount,
     /// Its replicas that are out of sync, unless they are being added or only lack a leader.
     pub(crate) missing: PartitionCount,
     /// Its replicas that a reassignment is adding, and that are not in sync yet.
@@ -142,7 +144,7 @@ impl Counts {
 
         // A broker that is fenced or shutting down can still be in an ISR for a moment.
         let is_active = |id: &&i32| self.brokers.get(id).is_some_and(|own| own.is_active);
-        let is_at_minimum = isr.iter().filter(is_active).count() <= minimum;
+        let in_sync = isr.iter().filter(is_active).count();
         for &replica in replicas {
             let own = self.brokers.entry(replica).or_default();
             own.replicas += 1;
@@ -150,8 +152,11 @@ impl Counts {
                 own.add_absent(latest, topic, partition, replica);
                 continue;
             }
-            if own.is_active && is_at_minimum {
+            if own.is_active && in_sync <= minimum {
                 add(&mut own.critical);
+            }
+            if own.is_active && in_sync == 1 {
+                add(&mut own.last_in_sync);
             }
             if lacks_copy && isr.len() == 1 {
                 add(&mut own.alone);

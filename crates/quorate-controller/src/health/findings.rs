@@ -8,12 +8,10 @@ use quorate_wire::message::DescribedAlarm;
 
 use super::incidents::{Replicas, lag_timeout};
 use super::{Judge, alarm, format_partitions, partition_name};
-use crate::brokers::{Condition, Impairment, Permission};
+use crate::brokers::{Condition, Impairment, Permission, Veto};
 use crate::census::{BrokerCounts, Counts};
 
 const MAX_ALARMS: usize = 100;
-const CHECK_LINKS: &str = "Check that the other brokers reach it at its advertised address, and \
-                           that its producers do not outrun them";
 
 pub(super) fn alarms(judge: &Judge<'_>, counts: &Counts) -> Vec<DescribedAlarm> {
     let mut found = Vec::new();
@@ -22,7 +20,6 @@ pub(super) fn alarms(judge: &Judge<'_>, counts: &Counts) -> Vec<DescribedAlarm> 
         let messages = [
             (AlarmKind::StalledBroker, subject.stalled()),
             (AlarmKind::IsolatedLeader, subject.isolated()),
-            (AlarmKind::ReplacedLeader, subject.replaced()),
             (AlarmKind::FailedDirectory, subject.failed_directory()),
             (AlarmKind::UnderReplicated, subject.under_replicated()),
             (AlarmKind::UnstableBroker, subject.unstable()),
@@ -81,9 +78,14 @@ impl<'a> Subject<'a> {
         };
         let failover = match impairment.veto {
             _ if impairment.is_held => "It stays fenced until it catches up".to_owned(),
-            Some(partition) => format!(
+            Some(Veto::UncleanElection(partition)) => format!(
                 "It is not fenced, because it has the last in-sync copy of {}, which allows unclean \
                  elections; stopping it starts one",
+                partition_name(self.judge.latest, partition)
+            ),
+            Some(Veto::Transactions(partition)) => format!(
+                "It is not fenced, because it has the last in-sync copy of {}, and the cluster has \
+                 transactions",
                 partition_name(self.judge.latest, partition)
             ),
             None => self.failover(),
@@ -106,16 +108,6 @@ impl<'a> Subject<'a> {
         Some(format!(", which can keep broker {} from finishing its shutdown", stopping.id()))
     }
 
-    fn replaced(&self) -> Option<String> {
-        let left = self.impairment.demoted_until?.since(self.judge.now);
-        Some(format!(
-            "broker {} has lost its leaderships, because no follower kept up with it. {CHECK_LINKS}. \
-             It can lead again in {} s, or after a restart",
-            self.id,
-            left.as_secs()
-        ))
-    }
-
     fn isolated(&self) -> Option<String> {
         let id = self.id;
         if self.own.alone.count == 0 || !self.condition.permits(Permission::Blame) {
@@ -130,11 +122,12 @@ impl<'a> Subject<'a> {
         }
         Some(format!(
             "broker {id} has dropped running followers that no other leader has dropped, and has \
-             the only in-sync copy of {}. {CHECK_LINKS}. A restart may help, but takes these \
-             partitions offline meanwhile, and loses messages of a topic that allows unclean \
-             elections. {}",
-            format_partitions(&self.own.alone),
-            self.failover()
+             the only in-sync copy of {}. Let the other brokers reach it at its advertised address \
+             again (firewall, DNS, TLS or SASL), or slow its producers if they outrun the \
+             followers. The followers then catch up, and no message is lost. A restart may help, \
+             but takes these partitions offline meanwhile, and loses messages of a topic that \
+             allows unclean elections",
+            format_partitions(&self.own.alone)
         ))
     }
 

@@ -11,7 +11,7 @@ use quorate_wire::message::{
 };
 
 use super::change::{RECOVERED, RECOVERING};
-use super::updater::{Election, Target, Updater};
+use super::updater::{Target, Updater};
 use crate::active::Active;
 use crate::brokers::Brokers;
 use crate::error::{ApiError, code};
@@ -61,9 +61,8 @@ impl PendingAlteration {
         }
         brokers.check_epoch(latest, request.broker_id, request.broker_epoch)?;
         let mut updater = Updater::new(turn, brokers.removals());
-        let (mut changed, mut dropped, mut successors) =
-            (BTreeSet::new(), BTreeMap::new(), BTreeSet::new());
-        let mut writable_again = 0;
+        let mut changed = BTreeSet::new();
+        let mut dropped = BTreeMap::new();
         for _ in 0..turn.config().step_partitions.max(1) {
             let Some(topic) = request.topics.get(self.topics.len()) else { break };
             if let Some(entry) = topic.partitions.get(self.partitions.len()) {
@@ -75,24 +74,8 @@ impl PendingAlteration {
                     Some(_) if changed.contains(&id) => Err(code::INVALID_UPDATE_VERSION),
                     Some(partition) => check(&updater, request.broker_id, partition, entry)
                         .and_then(|isr| {
-                            if isr.len() == 1
-                                && brokers.should_hand_over(
-                                    turn,
-                                    &mut updater,
-                                    partition,
-                                    !successors.is_empty(),
-                                )
-                            {
-                                successors
-                                    .extend(updater.others_in_sync(partition, request.broker_id));
-                                return Err(hand_over(&mut updater, &mut changed, partition));
-                            }
                             let followers = partition.isr().iter().filter(|it| !isr.contains(it));
                             dropped.extend(followers.map(|follower| (*follower, id)));
-                            let added = partition.isr().len() + 1..=isr.len();
-                            if !added.is_empty() && added.contains(&updater.min_isr(partition)) {
-                                writable_again += 1;
-                            }
                             alter(&mut updater, &mut changed, partition, entry, &isr)
                         }),
                 };
@@ -118,12 +101,6 @@ impl PendingAlteration {
         brokers.append(turn, records)?;
         for (follower, partition) in dropped {
             brokers.on_dropped(turn.now(), request.broker_id, follower, partition);
-        }
-        if writable_again > 0 {
-            brokers.on_writable_again(turn, request.broker_id, writable_again);
-        }
-        if !successors.is_empty() {
-            brokers.on_isolated(turn, request.broker_id, successors);
         }
         Ok(())
     }
@@ -167,18 +144,6 @@ fn check(
         require(is_current && updater.is_available(id, directory), code::INELIGIBLE_REPLICA)?;
     }
     Ok(isr)
-}
-
-/// Elects a follower instead of shrinking the ISR, and returns the error code. The election is clean,
-/// because a leader's high watermark waits for the old ISR while its proposal is pending.
-fn hand_over(
-    updater: &mut Updater<'_, '_, '_>,
-    changed: &mut BTreeSet<PartitionId>,
-    partition: Partition<'_>,
-) -> i16 {
-    changed.insert(partition.id());
-    updater.change(partition, Target { election: Election::Handover, ..Target::default() });
-    code::NEW_LEADER_ELECTED
 }
 
 /// Plans a valid change and describes the resulting state.

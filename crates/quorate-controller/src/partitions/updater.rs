@@ -13,7 +13,7 @@ use tracing::warn;
 use super::change::{Change, Rules};
 use super::directories::{LOST, is_online, is_unknown};
 use super::reassignments::{Assignment, without};
-use crate::brokers::Removals;
+use crate::brokers::{Floor, Removals};
 use crate::placement::{UNASSIGNED_DIRECTORY, default_directory};
 use crate::turn::Turn;
 use crate::{balance, configs};
@@ -41,8 +41,6 @@ pub(super) enum Election {
     Clean,
     /// Like `Clean`, but the first replica also takes over from a working leader.
     Preferred,
-    /// Like `Clean`, but the leader counts as demoted.
-    Handover,
     /// Like `Clean`, then any available replica.
     Unclean,
 }
@@ -71,8 +69,8 @@ pub(crate) struct Updater<'t, 'a, 'b> {
     unfenced: Option<i32>,
     /// A broker whose fencing record, if it needs one, will share a batch with these records.
     fenced: Option<i32>,
-    /// The brokers that are being fenced without proof.
-    suspects: Vec<i32>,
+    /// The brokers whose early fencing ends if it would take a partition below its floor.
+    suspects: Vec<(i32, Floor)>,
     /// The rules of the most recent topic.
     rules: Option<(Uuid, Rules)>,
     /// The rules of topics without configs.
@@ -195,13 +193,18 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         let is_lost = |id| emptied == Some(id) || self.is_lost(id, directory(id));
         let is_intact = |id| !is_lost(id) && !self.may_lack_messages(id, directory(id));
         let isr = target.isr.unwrap_or(partition.isr());
-        // Suspicion alone never takes a partition below its minimum ISR.
-        let mut kept = self.suspects.clone();
-        kept.retain(|id| {
-            let others = isr.iter().filter(|&&id| self.is_available(id, directory(id)));
-            change.assignment.replicas.contains(id)
-                && others.count() < rules.min_isr.min(partition.replicas().len())
-        });
+        // Evidence can be false, so an early fencing never takes a partition below its floor.
+        let mut kept = Vec::new();
+        for &(id, floor) in &self.suspects {
+            let others = isr.iter().filter(|&&id| self.is_available(id, directory(id))).count();
+            let is_needed = match floor {
+                Floor::MinIsr => others < rules.min_isr.min(partition.replicas().len()),
+                Floor::OneReplica => others == 0 && isr.contains(&id) && !is_lost(id),
+            };
+            if is_needed && change.assignment.replicas.contains(&id) {
+                kept.push(id);
+            }
+        }
         kept.iter().for_each(|&id| self.removals.keep(id));
         let is_available =
             |id| self.is_available(id, directory(id)) || (kept.contains(&id) && !is_lost(id));
@@ -249,10 +252,8 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         }
         let prefers_first = target.election == Election::Preferred && !is_catching_up;
         let is_demoted = |id| demoted.contains(&id) && !(is_catching_up && id == leader);
-        let is_deposed = |id| target.election == Election::Handover && id == leader;
         let is_passed_over = |id| target.election != Election::Unclean && self.is_passed_over(id);
-        let steps_back = |id| is_demoted(id) || is_deposed(id);
-        change.elect(prefers_first, is_available, steps_back, is_passed_over);
+        change.elect(prefers_first, is_available, is_demoted, is_passed_over);
 
         let version = self.turn.metadata_version();
         let mut record = change.to_record(version);
@@ -295,13 +296,20 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         }
     }
 
-    /// Returns the topic and index of a partition that would be below its minimum ISR without a
-    /// broker. It visits all partitions of the broker, but changes none.
-    pub(crate) fn first_that_needs(&mut self, broker: i32) -> Option<(&'t str, i32)> {
+    /// Returns a partition that would be below a floor without a broker. It visits all partitions
+    /// of the broker, but changes none.
+    pub(crate) fn first_that_needs(&mut self, broker: i32, floor: Floor) -> Option<PartitionId> {
         let mut partitions = self.turn.latest().partitions_in(PartitionSet::Isr(broker), None);
-        let id =
-            partitions.find(|&it| self.others_in_sync(it, broker).count() < self.min_isr(it))?.id();
-        Some((self.topic_name(id.topic), id.index))
+        let found = partitions.find(|&partition| match floor {
+            Floor::MinIsr => {
+                self.others_in_sync(partition, broker).count() < self.min_isr(partition)
+            }
+            Floor::OneReplica => {
+                self.others_in_sync(partition, broker).next().is_none()
+                    && !self.is_lost(broker, partition.directory_of(broker).unwrap_or_default())
+            }
+        });
+        found.map(|partition| partition.id())
     }
 
     /// Returns a replicated partition that allows unclean elections, and has no other in-sync
@@ -339,7 +347,7 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         }
     }
 
-    pub(crate) fn min_isr(&mut self, partition: Partition<'_>) -> usize {
+    fn min_isr(&mut self, partition: Partition<'_>) -> usize {
         self.rules(partition.id().topic).min_isr.min(partition.replicas().len())
     }
 
@@ -363,11 +371,7 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         partitions.filter(|&it| it.leader() == broker && can_move(it)).count()
     }
 
-    pub(crate) fn others_in_sync(
-        &self,
-        partition: Partition<'_>,
-        broker: i32,
-    ) -> impl Iterator<Item = i32> {
+    fn others_in_sync(&self, partition: Partition<'_>, broker: i32) -> impl Iterator<Item = i32> {
         partition.isr().iter().copied().filter(move |&id| {
             id != broker && self.is_available(id, partition.directory_of(id).unwrap_or_default())
         })

@@ -25,10 +25,12 @@ use crate::request::Responder;
 use crate::turn::{Sink, Turn};
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
+/// Brokers create this topic for the first transactional producer.
+pub(crate) const TRANSACTION_TOPIC: &str = "__transaction_state";
 /// The topics that brokers create by themselves, each with the key of its replication factor.
 const INTERNAL_TOPICS: [(&str, &str); 3] = [
     ("__consumer_offsets", "offsets.topic.replication.factor"),
-    ("__transaction_state", "transaction.state.log.replication.factor"),
+    (TRANSACTION_TOPIC, "transaction.state.log.replication.factor"),
     ("__share_group_state", "share.coordinator.state.topic.replication.factor"),
 ];
 

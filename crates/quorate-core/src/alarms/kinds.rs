@@ -311,7 +311,8 @@ kinds! {
     /// A broker's replicas stay out of sync, or keep falling out of sync.
     UnderReplicated = "under-replicated"
         [Warning, Counts, Ready, Own, Warnings, Rule("QuorateFinding")],
-    /// The controller has moved the leaderships of a broker that its followers did not reach.
+    /// A leader of an earlier release has moved the leaderships of a broker that its followers did
+    /// not reach. Commands still meet this kind during an upgrade.
     ReplacedLeader = "replaced-leader"
         [Warning, Counts, Ready, Own, Warnings, Rule("QuorateFinding")],
     /// The quorum keeps changing its leader.

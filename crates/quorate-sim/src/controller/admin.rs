@@ -14,7 +14,7 @@ use quorate_wire::message::{
 use super::broker::broker_id;
 use super::model::{
     BROKER_RESOURCE, DEMOTED, ELR_FEATURE, MIN_ISR, Model, PartitionKey, TOPIC_RESOURCE,
-    UNCLEAN_ELECTION,
+    TRANSACTION_TOPIC, UNCLEAN_ELECTION,
 };
 use super::rpc::{Body, Request};
 use super::settings::Settings;
@@ -87,7 +87,11 @@ impl Admin {
             // Reusing a recent name races with its creation and deletion.
             let count = random.pick(&[1, 1, 2]);
             self.names += if random.percent(75) { count } else { 0 };
-            let topics = (0..count).map(|n| topic(self.names + n, settings, random)).collect();
+            let mut topics =
+                Vec::from_iter((0..count).map(|n| topic(self.names + n, settings, random)));
+            if settings.has_transactions && !model.has_transactions() {
+                topics[0].name = TRANSACTION_TOPIC.to_owned();
+            }
             let body = CreateTopicsRequest { topics, timeout_ms, ..Default::default() };
             Request::new(random.pick(&[2, 4, 5, 7, 7]), Body::CreateTopics(body))
         };

@@ -27,6 +27,7 @@ use super::checkers::availability::{self, Availability};
 use super::checkers::images::{self, Images};
 use super::checkers::messages::Messages;
 use super::checkers::producer_ids::ProducerIds;
+use super::checkers::records;
 use super::checkers::snapshot_state::{self, SnapshotState};
 use super::evidence::Appearances;
 use super::history::History;
@@ -92,33 +93,32 @@ impl Cluster {
         let super::Controllers { has_early_fencing, has_moves, has_failover, has_disks } = workload;
         let mut random = Random::new(seed);
         let mut settings = Settings::draw(&mut random);
+        let is_calm = plan.quiet_at == super::scenario::CALM;
         if has_early_fencing {
-            settings = settings.with_early_fencing(&mut random);
+            settings = settings.with_early_fencing(is_calm, &mut random);
         }
         if has_moves {
             settings = settings.with_moves(&mut random);
         }
         if has_failover {
-            settings = settings.with_failover(plan.quiet_at == super::scenario::CALM, &mut random);
+            settings = settings.with_failover(is_calm, &mut random);
         }
         if has_disks {
             settings = settings.with_disks(&mut random);
+        }
+        if has_early_fencing || has_failover {
+            settings = settings.with_floors(&mut Random::new(!seed));
         }
         let disks = has_disks.then(|| disks::Disks::new(&mut random));
         let receivers = (has_moves || has_disks).then(|| {
             receivers::Receivers::new(settings.brokers, has_disks, &mut Random::new(!seed))
         });
-        let mut cluster = Cluster::with_settings(plan, settings, random, has_failover);
+        let mut cluster = Cluster::with_settings(plan, settings, random);
         cluster.appearances = has_early_fencing.then(Appearances::default);
         Cluster { disks, receivers, ..cluster }
     }
 
-    fn with_settings(
-        plan: &Plan,
-        settings: Settings,
-        random: Random,
-        has_failover: bool,
-    ) -> Cluster {
+    fn with_settings(plan: &Plan, settings: Settings, random: Random) -> Cluster {
         let (reporter, reports) = channel();
         Cluster {
             settings,
@@ -134,7 +134,7 @@ impl Cluster {
             reports,
             applied: vec![Offset::ZERO; plan.nodes()],
             replayed: 0,
-            timeline: Timeline::new(settings.min_isr, has_failover),
+            timeline: Timeline::new(settings.min_isr),
             evicted: Vec::new(),
             network: Network::new(plan.network),
             brokers: (0..settings.brokers).map(|index| Broker::new(index, &settings)).collect(),
@@ -272,6 +272,10 @@ impl Cluster {
             Report::Appended(id) => self.network.on_appended(id),
             Report::Count(counter) => {
                 self.count(counter);
+                if counter == Extra::FencedDisconnected && !self.settings.has_silence_timeout {
+                    let what = "closed connections fence a broker without a silence timeout";
+                    self.verify(records::NAME, Err(what.to_owned()));
+                }
                 let steps = [Extra::FencingStep, Extra::ShutdownStep, Extra::ElectionStep];
                 if steps.contains(&counter) && self.random.percent(self.settings.interruptions) {
                     self.interrupt(node);

@@ -71,9 +71,13 @@ impl Appearances {
         if self.lies.values().any(|(lie, _)| *lie == Disconnected) {
             return None;
         }
-        let lie = match settings.favours_disconnections {
-            true => Disconnected,
-            false => random.pick(&[Refusing, Refusing, Disconnected, Silent, Silent, Alive]),
+        let lie = if settings.favours_disconnections {
+            Disconnected
+        } else if settings.is_calm {
+            // These leave the heartbeats alone, so that no session expires.
+            random.pick(&[Refusing, Refusing, Silent])
+        } else {
+            random.pick(&[Refusing, Refusing, Disconnected, Silent, Silent, Alive])
         };
         let longest = random.pick(&[200 * MS, 2 * SECOND, 6 * SECOND]);
         let mut until = now + random.below(longest);

@@ -16,6 +16,7 @@ pub(super) const NO_LEADER: i32 = -1;
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
 pub(super) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 pub(super) const DEMOTED: &str = "quorate.demoted";
+pub(super) const TRANSACTION_TOPIC: &str = "__transaction_state";
 const LEADER_UNCHANGED: i32 = -2;
 pub(super) const UNASSIGNED: Uuid = Uuid(1u128.to_be_bytes());
 pub(super) const ELR_FEATURE: &str = "eligible.leader.replicas.version";
@@ -27,8 +28,6 @@ pub(super) const BROKER_RESOURCE: i8 = 4;
 pub(super) struct Model {
     pub(super) brokers: BTreeMap<i32, Registration>,
     pub(super) demoted: BTreeSet<i32>,
-    /// Whether the controller can also demote an isolated leader, which the log does not show.
-    pub(super) has_failover: bool,
     pub(super) controllers: BTreeMap<i32, Uuid>,
     pub(super) topics: BTreeMap<Uuid, Topic>,
     pub(super) partitions: BTreeMap<PartitionKey, Rc<Partition>>,
@@ -104,6 +103,11 @@ impl Partition {
         self.candidates().any(|id| id == broker)
     }
 
+    /// Whether a change has left the partition without its leader, other than by a reassignment.
+    pub(super) fn has_gone_offline(&self, old: &Partition) -> bool {
+        old.leader != NO_LEADER && self.leader == NO_LEADER && self.replicas == old.replicas
+    }
+
     pub(super) fn is_reassigning(&self) -> bool {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
@@ -153,6 +157,11 @@ impl Model {
 
     pub(super) fn topic_id(&self, name: &str) -> Option<Uuid> {
         self.topics.iter().find(|(_, topic)| &*topic.name == name).map(|(id, _)| *id)
+    }
+
+    /// Whether a partition that is without a leader for a moment can miss a transaction's marker.
+    pub(super) fn has_transactions(&self) -> bool {
+        self.topic_id(TRANSACTION_TOPIC).is_some()
     }
 
     /// Returns `TOPIC-INDEX`.
@@ -317,8 +326,8 @@ pub(super) struct Timeline {
 }
 
 impl Timeline {
-    pub(super) fn new(default_min_isr: usize, has_failover: bool) -> Timeline {
-        let empty = Model { default_min_isr, has_failover, ..Model::default() };
+    pub(super) fn new(default_min_isr: usize) -> Timeline {
+        let empty = Model { default_min_isr, ..Model::default() };
         Timeline { models: vec![(Offset::ZERO, Rc::new(empty))] }
     }
 

@@ -20,6 +20,10 @@ pub const SCENARIO: Scenario = Scenario {
 pub const FENCING: Scenario = Scenario {
     name: "fencing",
     about: "the same, with true and false evidence that brokers have failed, and with demotions",
+    plan: |random| {
+        let faulty = plan(random);
+        if random.clone().percent(20) { calm(random) } else { faulty }
+    },
     ..SCENARIO
 };
 
@@ -35,7 +39,7 @@ pub const MOVES: Scenario = Scenario {
 #[doc(hidden)]
 pub const IMPAIRED: Scenario = Scenario {
     name: "impaired",
-    about: "the same, with hung disks and isolated leaders, and the failover from them",
+    about: "the same, with hung disks and isolated leaders, and the fencing of stalled brokers",
     plan: |random| if random.percent(60) { calm(random) } else { plan(random) },
     ..SCENARIO
 };

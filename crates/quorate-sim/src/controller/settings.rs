@@ -45,13 +45,16 @@ pub(super) struct Settings {
     pub(super) lies: u64,
     /// Whether each such lie closes connections, and each new topic can spare a broker.
     pub(super) favours_disconnections: bool,
+    pub(super) has_silence_timeout: bool,
+    /// Whether clients create the topic of the transaction coordinators.
+    pub(super) has_transactions: bool,
     /// The percentage of admin requests that demote or promote a broker.
     pub(super) demotions: u64,
     /// The percentage of admin requests that store or change a plan. Above 0, healing is on.
     pub(super) plans: u64,
     /// The percentage of operations that impair a broker. Above 0, the failover from those is on.
     pub(super) impairments: u64,
-    /// Whether those are the only faults of brokers, and no session expires.
+    /// Whether lies or impairments are the only faults of brokers, and no session expires.
     pub(super) is_calm: bool,
     /// Whether this is the scenario `incidents`, whose faults are all fixed beforehand.
     pub(super) has_incidents: bool,
@@ -89,6 +92,8 @@ impl Settings {
             interruptions: random.pick(&[0, 5, 20]),
             lies: 0,
             favours_disconnections: false,
+            has_silence_timeout: true,
+            has_transactions: false,
             demotions: 0,
             plans: 0,
             impairments: 0,
@@ -101,13 +106,23 @@ impl Settings {
     }
 
     /// Adds false evidence and demotions. Closed connections count only in a long session.
-    pub(super) fn with_early_fencing(self, random: &mut Random) -> Settings {
+    pub(super) fn with_early_fencing(self, is_calm: bool, random: &mut Random) -> Settings {
         let settings = Settings {
             lies: random.pick(&[5, 15, 40]),
             demotions: random.pick(&[0, 10, 25]),
             session_timeout: random.pick(&[self.session_timeout, 4000 * MS, 5000 * MS]),
             ..self
         };
+        if is_calm {
+            let session_timeout = 5000 * MS;
+            return Settings {
+                is_calm,
+                session_timeout,
+                broker_faults: 0,
+                interruptions: 0,
+                ..settings
+            };
+        }
         if random.percent(75) {
             return settings;
         }
@@ -121,6 +136,15 @@ impl Settings {
             outages: 0,
             reconfigurations: 0,
             ..settings
+        }
+    }
+
+    /// Draws what limits early fencing. A calm run can judge the rule for transactions.
+    pub(super) fn with_floors(self, random: &mut Random) -> Settings {
+        Settings {
+            has_silence_timeout: random.percent(75),
+            has_transactions: random.percent(if self.is_calm { 60 } else { 30 }),
+            ..self
         }
     }
 
@@ -178,6 +202,8 @@ impl Settings {
             interruptions: 0,
             lies: 0,
             favours_disconnections: false,
+            has_silence_timeout: true,
+            has_transactions: false,
             demotions: 0,
             plans: 0,
             impairments: 0,
@@ -233,7 +259,8 @@ impl Settings {
         config.step_partitions = self.step_partitions;
         config.atomic_partitions = self.step_partitions * 2 - 1;
         config.set(MIN_ISR, &self.min_isr.to_string()).expect("the min ISR is positive");
-        config.set("quorate.broker.silence.timeout.ms", "1000").expect("the timeout is valid");
+        let silence_ms = if self.has_silence_timeout { "1000" } else { "0" };
+        config.set("quorate.broker.silence.timeout.ms", silence_ms).expect("the timeout is valid");
         if self.plans > 0 {
             config.set("quorate.broker.heal.after.ms", "500").expect("the time is valid");
             config.set("quorate.broker.heal.rate", "4096").expect("the rate is valid");

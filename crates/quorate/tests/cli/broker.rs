@@ -97,9 +97,9 @@ fn a_partition_at_its_minimum_isr_is_named_although_the_broker_leads_nothing() {
         (&report["remainingLeaderships"], &report["criticalExamples"]),
         (&json!(0), &json!(["shared-0", "shared-1", "shared-2"]))
     );
-    // The fake brokers are not probed.
+    // Only a silence timeout makes the minimum ISR an obstacle to early fencing.
     let view = block_on(cluster.admin().brokers()).unwrap().view;
-    assert_eq!(view.brokers.iter().filter(|it| !it.needed_by.is_empty()).count(), 1);
+    assert_eq!(view.brokers.iter().filter(|it| !it.needed_by.is_empty()).count(), 0);
 }
 
 #[test]

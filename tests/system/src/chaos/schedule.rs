@@ -100,9 +100,7 @@ impl Kind {
         match self {
             // Java has no protection against lost data.
             DamagedDisk | DeletedQuorumState | FailedVoterDisk if has_java => Some(JavaLeaves),
-            JavaJoins | DeadVoter | DeadBroker | StalledBroker | IsolatedLeader if has_java => {
-                Some(JavaLeaves)
-            }
+            JavaJoins | DeadVoter | DeadBroker | StalledBroker if has_java => Some(JavaLeaves),
             JavaLeaves | JavaLeads if !has_java => Some(JavaJoins),
             // The pool can remove a Java voter before it has led.
             JavaLeads if state.java_voters == 0 => Some(JavaLeaves),

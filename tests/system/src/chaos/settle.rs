@@ -11,9 +11,8 @@ use super::schedule::Kind;
 use super::site::{HEAL_AFTER, RECOVERY_TIMEOUT, Site};
 
 /// The log messages of the controller's automatic actions, each with a fault that must cause it.
-const REACTIONS: [(Kind, &str); 4] = [
+const REACTIONS: [(Kind, &str); 3] = [
     (Kind::StalledBroker, "evidence=stalled"),
-    (Kind::IsolatedLeader, "an isolated leader"),
     (Kind::DeadVoter, "a voter automatically"),
     (Kind::DeadBroker, "rebuilding the replicas of dead"),
 ];

@@ -10,13 +10,15 @@ use quorate_wire::Uuid;
 use quorate_wire::message::{BrokerRegistrationRequest, FetchRequest};
 
 use super::quorum::start;
-use crate::brokers::requests::{configure_topic, create_topic};
+use crate::brokers::requests::{configure_topic, create_topic, delete_topic};
 use crate::case::Stage;
 use crate::mortal_broker::MortalBroker;
 
 pub(super) fn early_fencings(stage: &Stage) -> Result<()> {
     // The early fencings are known only to one leader, and false only within the session.
-    let cluster = start(stage.voters(1).properties("broker.session.timeout.ms=600000"))?;
+    // Closed connections count only with a silence timeout.
+    let timeouts = "broker.session.timeout.ms=600000\nquorate.broker.silence.timeout.ms=300000";
+    let cluster = start(stage.voters(1).properties(timeouts))?;
     let mut doctor = stage.doctor(&cluster);
     let broker = |id| MortalBroker::start(&cluster, id);
     let [mut flaky, mut second, mut third] = [broker(11)?, broker(12)?, broker(13)?];
@@ -66,6 +68,11 @@ pub(super) fn faults(stage: &Stage) -> Result<()> {
     create_topic(&cluster, "solo", 4, &[12])?;
 
     doctor.names(&[], &["cannot probe these brokers: 9, 10, 11, 14."])?;
+
+    // With transactions, an unreplicated topic is worth a note, but is no problem.
+    create_topic(&cluster, "__transaction_state", 1, &[9, 10])?;
+    doctor.names(&[], &["Info: broker 12 has the last in-sync replica of 4", "No problems"])?;
+    delete_topic(&cluster, "__transaction_state")?;
 
     // None of this is a fault.
     restarting.leave(true)?;

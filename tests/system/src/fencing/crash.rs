@@ -17,6 +17,7 @@ use crate::interop::history::History;
 use crate::network::Reject;
 
 pub(super) const LONG_SESSION: &str = "broker.session.timeout.ms=3600000";
+const LONG_SILENCE: &str = "quorate.broker.silence.timeout.ms=1800000";
 
 const DEMOTED: &str = "quorate.demoted";
 
@@ -42,8 +43,9 @@ pub(super) fn kill_with_controller(site: &mut Site<'_>) -> Result<String> {
 pub(super) fn kill_behind_firewall(site: &mut Site<'_>) -> Result<String> {
     let id = BROKERS[0];
     reject_probes(site, &BROKERS, Reject::Reset)?;
-    site.restart_controllers(LONG_SESSION)?;
-    // This evidence counts only after a heartbeat to the present leader.
+    // Closed connections count only with a silence timeout, and only after a heartbeat to the
+    // present leader.
+    site.restart_controllers(&format!("{LONG_SESSION}\n{LONG_SILENCE}"))?;
     thread::sleep(OBSERVATION);
     fence(site, id, "disconnected", |cluster| cluster.end(id, End::Kill))?;
     Ok(format!("{}, {}", restart(site, id)?, admit_probes()?))
@@ -156,6 +158,11 @@ fn fence(
 
 fn restart(site: &mut Site<'_>, id: i32) -> Result<String> {
     site.cluster.start(id)?;
+    rejoin(site, id)
+}
+
+/// Waits until a broker's new process is in sync.
+pub(super) fn rejoin(site: &mut Site<'_>, id: i32) -> Result<String> {
     site.cluster.wait(&format!("broker {id} to be unfenced and in sync"), |history| {
         history.broker(id).is_ok_and(|broker| !broker.fenced) && history.is_in_sync()
     })?;

@@ -10,7 +10,7 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::time::Duration;
 use std::{fs, thread};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use quorate_admin::Connector;
 use quorate_security::Settings;
 use quorate_testkit::pki::Authority;
@@ -31,6 +31,10 @@ pub(super) const BROKERS: [i32; 3] = [11, 12, 13];
 /// This broker closes idle connections, and with them the probes, after six seconds.
 pub(super) const CLOSING_BROKER: i32 = 13;
 
+/// On [`Route::Sidecar`], this broker advertises the address of its proxy.
+pub(super) const SIDECAR_BROKER: i32 = 13;
+const SIDECAR_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 113);
+
 /// The time that a controller gets to make a mistake. It exceeds every limit for early fencing.
 pub(super) const OBSERVATION: Duration = Duration::from_secs(5);
 
@@ -49,15 +53,18 @@ pub(super) enum Protocol {
 pub(super) enum Route {
     Direct,
     Proxied,
+    /// Like `Proxied`, and the proxy of [`SIDECAR_BROKER`] also carries its listener.
+    Sidecar,
 }
 
 pub(super) struct Site<'a> {
     pub(super) stage: &'a Stage,
     pub(super) cluster: KafkaCluster,
     /// The relays of each broker, one for each controller.
-    pub(super) proxies: BTreeMap<i32, Vec<Relay>>,
+    proxies: BTreeMap<i32, Vec<Relay>>,
     pub(super) authority: Authority,
     protocol: Protocol,
+    route: Route,
     specs: BTreeMap<i32, NodeSpec>,
     topics: Topics,
 }
@@ -73,7 +80,7 @@ impl<'a> Site<'a> {
             if protocol == Protocol::SaslSsl {
                 spec = spec.args(&["--log", "info,quorate_network::security=debug"]);
             }
-            specs.insert(id, if route == Route::Proxied { spec.host("localhost") } else { spec });
+            specs.insert(id, if route == Route::Direct { spec } else { spec.host("localhost") });
         }
         let builder = stage.builder().release(&release).properties(NO_SNAPSHOTS);
         let mut cluster = builder.controllers(specs.values().cloned()).format()?;
@@ -91,7 +98,12 @@ impl<'a> Site<'a> {
                      advertised.listeners=BROKER://localhost:{port}\n\
                      inter.broker.listener.name=BROKER"
                 ));
-            if id == CLOSING_BROKER {
+            if route == Route::Sidecar && id == SIDECAR_BROKER {
+                spec = spec.properties(&format!(
+                    "listeners=BROKER://127.0.0.1:{port}\n\
+                     advertised.listeners=BROKER://{SIDECAR_ADDRESS}:{port}"
+                ));
+            } else if id == CLOSING_BROKER {
                 spec = spec.properties("connections.max.idle.ms=6000");
             }
             cluster.replace(id, spec.clone())?;
@@ -103,17 +115,18 @@ impl<'a> Site<'a> {
             proxies: BTreeMap::new(),
             authority,
             protocol,
+            route,
             specs,
             topics: Topics::default(),
         };
-        stage.step("start", || site.launch(route))?;
+        stage.step("start", || site.launch())?;
         Ok(site)
     }
 
-    fn launch(&mut self, route: Route) -> Result<String> {
+    fn launch(&mut self) -> Result<String> {
         self.cluster.start_controllers()?;
         for id in BROKERS {
-            if route == Route::Proxied {
+            if self.route != Route::Direct {
                 self.start_proxy(id)?;
             }
             self.cluster.start(id)?;
@@ -126,8 +139,20 @@ impl<'a> Site<'a> {
     pub(super) fn start_proxy(&mut self, broker: i32) -> Result<()> {
         let address = Ipv4Addr::new(127, 0, 0, broker.try_into()?);
         let relays = self.cluster.controllers().map(|node| Relay::start(address, node.port()));
-        self.proxies.insert(broker, relays.collect::<Result<_>>()?);
+        let mut relays = relays.collect::<Result<Vec<_>>>()?;
+        if self.route == Route::Sidecar && broker == SIDECAR_BROKER {
+            relays.push(Relay::start(SIDECAR_ADDRESS, self.cluster.port(broker)?)?);
+        }
+        self.proxies.insert(broker, relays);
         Ok(())
+    }
+
+    /// Stops a broker's proxy, and returns the number of connections that this has closed.
+    pub(super) fn stop_proxy(&mut self, broker: i32) -> Result<usize> {
+        let relays = self.proxies.remove(&broker).context("the broker has no proxy")?;
+        let closed = relays.into_iter().map(Relay::stop).sum::<Result<usize>>()?;
+        ensure!(closed >= 2, "the proxy of broker {broker} carried only {closed} connections");
+        Ok(closed)
     }
 
     /// Returns the specification with which a node was first started.

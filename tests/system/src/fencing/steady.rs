@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use quorate_admin::block_on;
 use quorate_testkit::{End, TIMEOUT, matching_lines, wait_for};
 
@@ -145,10 +145,11 @@ pub(super) fn restart_proxies(site: &mut Site<'_>, brokers: &[i32]) -> Result<St
     Ok(format!("3 restarts closed {closed} connections"))
 }
 
-/// Without a probe, only the broker's quick return shows that it is alive.
+/// Without a probe, only the broker's quick return shows that it is alive. The silence timeout
+/// makes closed connections count.
 pub(super) fn restart_unprobed_proxy(site: &mut Site<'_>) -> Result<String> {
     reject_probes(site, &BROKERS[..1], Reject::Reset)?;
-    site.restart_controllers("")?;
+    site.restart_controllers("quorate.broker.silence.timeout.ms=8000")?;
     let mut closed = 0;
     for _ in 0..3 {
         closed += restart_proxy(site, &BROKERS[..1], Duration::from_millis(50))?;
@@ -161,13 +162,7 @@ fn restart_proxy(site: &mut Site<'_>, brokers: &[i32], downtime: Duration) -> Re
     site.wait_for_connections()?;
     // The heartbeat follows the connection.
     thread::sleep(Duration::from_millis(500));
-    let mut total = 0;
-    for id in brokers {
-        let relays = site.proxies.remove(id).context("the broker has no proxy")?;
-        let closed = relays.into_iter().map(|relay| relay.stop()).sum::<Result<usize>>()?;
-        ensure!(closed >= 2, "the proxy of broker {id} carried only {closed} connections");
-        total += closed;
-    }
+    let total = brokers.iter().map(|&id| site.stop_proxy(id)).sum::<Result<usize>>()?;
     thread::sleep(downtime);
     brokers.iter().try_for_each(|&id| site.start_proxy(id))?;
     Ok(total)

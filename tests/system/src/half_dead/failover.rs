@@ -9,8 +9,8 @@ use quorate_testkit::{End, NodeSpec, Release, SMALL_JVM, matching_lines, stdout_
 
 use super::KAFKA;
 use super::site::{BROKERS, Site};
-use super::writer::Writer;
 use crate::brokers::requests::create_topic;
+use crate::brokers::writer::Writer;
 use crate::case::Stage;
 use crate::faults::{self, Disk, Fault, Injector};
 use crate::network::{self, Cut};
@@ -34,10 +34,12 @@ pub(super) fn under_java(stage: &Stage) -> Result<()> {
     outages(stage, NodeSpec::java(&Release::installed(KAFKA)?).properties(SMALL_JVM), false)
 }
 
-fn outages(stage: &Stage, controller: NodeSpec, fails_over: bool) -> Result<()> {
+fn outages(stage: &Stage, controller: NodeSpec, is_quorate: bool) -> Result<()> {
     let mut site = Site::start(stage, vec![controller], &BROKERS, "", &[])?;
     let (victim, others) = BROKERS.split_at(1);
     for name in ["hung-disk", "isolated-leader"] {
+        // An isolated leader stays, because no follower has its latest `acks=1` messages.
+        let fails_over = is_quorate && name == "hung-disk";
         stage.step(name, || {
             let writer = |acks| {
                 let topic = format!("{name}-{acks}");
@@ -60,10 +62,11 @@ fn outages(stage: &Stage, controller: NodeSpec, fails_over: bool) -> Result<()> 
             let wait = all.longest_wait().max(all.wait()).as_secs();
             sleep(Duration::from_secs(5));
             let report = faults.cluster.report()?;
-            ensure!(!fails_over || report.names(victim[0]), "{report:?}");
+            ensure!(!is_quorate || report.names(victim[0]), "{report:?}");
             faults.end(active)?;
             let (safe, (lost, sent)) = (all.finish(&site.cluster)?, one.finish(&site.cluster)?);
             ensure!(safe.0 == 0, "{} acks=all messages are lost", safe.0);
+            ensure!(fails_over || lost == 0, "{lost} acks=1 messages are lost without a failover");
             Ok(format!(
                 "acks=all waited {wait} s, and lost 0 of {}; acks=1 lost {lost} of {sent}",
                 safe.1
@@ -144,7 +147,7 @@ fn restart(site: &mut Site, id: i32) -> Result<()> {
 }
 
 fn check_no_reaction(site: &mut Site) -> Result<String> {
-    let reactions = ["evidence=stalled", "an isolated leader", "a voter automatically"];
+    let reactions = ["evidence=stalled", "a voter automatically"];
     for node in site.cluster.controllers() {
         let lines =
             matching_lines(&node.log(), |line| reactions.iter().any(|it| line.contains(it)))?;

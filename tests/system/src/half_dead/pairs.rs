@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use quorate_admin::block_on;
-use quorate_testkit::{Description, End, NodeSpec, Process, Signal, TIMEOUT, stdout_of};
+use quorate_testkit::{Description, NodeSpec, Process, Signal, TIMEOUT, stdout_of};
 use serde_json::Value;
 
 use self::approvals::Approval;
@@ -352,12 +352,6 @@ impl<'a> Incident<'a> {
         let mut down = Vec::from(BROKERS);
         down.retain(|id| !site.cluster.running().contains(id));
         site.cluster.start_brokers(&down)?;
-        let (exit_code, output) = site.doctor()?;
-        // Otherwise this warning stays for five minutes.
-        for id in Verdict::parse(exit_code, &output)?.named_by("replaced-leader") {
-            stdout_of(&mut site.quorate(&format!("broker can-stop {id} --wait")))?;
-            site.cluster.restart_broker(id, End::Terminate)?;
-        }
         site.wait_until_clean()?;
         self.faults.say("the verdict is clean");
         Ok(())

@@ -12,8 +12,8 @@ use quorate_testkit::{End, NodeSpec, Process, Release, TIMEOUT, run, wait_for};
 use serde_json::{Value, json};
 
 use super::KAFKA;
-use super::writer::Writer;
 use crate::brokers::requests::create_topic;
+use crate::brokers::writer::Writer;
 use crate::brokers::{DISKS, KafkaCluster};
 use crate::case::Stage;
 use crate::faults::Cluster;

@@ -13,8 +13,8 @@ use quorate_testkit::{
 use super::KAFKA;
 use super::failover::{ALL_BROKERS, ENABLED};
 use super::site::{BROKERS, Site};
-use super::writer::Writer;
 use crate::brokers::requests::{create_assigned, create_topic};
+use crate::brokers::writer::Writer;
 use crate::case::Stage;
 use crate::network::{self, Cut};
 

@@ -60,7 +60,8 @@ impl Brokers {
         let Some(&id) = self.removals.queue.front() else { return Ok(()) };
         self.removals.queue.rotate_left(1);
         let Step { records, next, fences } = self.removals.plan(turn, id);
-        if self.removals.by_broker[&id].is_needed.take() && self.removals.end_suspicion(id) {
+        if self.removals.by_broker[&id].is_needed.take() && self.removals.abandon_early_fencing(id)
+        {
             return Ok(());
         }
         self.append(turn, records)?;
@@ -161,8 +162,10 @@ impl Removals {
             let next = Some((Phase::Leaderships, Some(last)));
             return Step { records: updater.into_records(), next, fences: false };
         }
-        // This is the last chance to abandon a suspicion.
-        if self.by_broker[&id].is_suspected() && updater.first_that_needs(id).is_some() {
+        // This is the last chance to abandon an early fencing.
+        if let Some(floor) = self.floor(turn.latest(), id)
+            && updater.first_that_needs(id, floor).is_some()
+        {
             self.keep(id);
         }
         let mut records = updater.into_records();

@@ -10,6 +10,7 @@ use quorate_wire::Uuid;
 use quorate_wire::message::*;
 use quorate_wire::metadata::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
 
+use crate::fixtures::{assigned, create};
 use crate::harness::{CLUSTER_ID, Harness};
 
 pub(super) const TOPIC: Uuid = Uuid([7; 16]);
@@ -70,6 +71,12 @@ impl Cluster {
         }
         self.inherit(&records);
         self.take_records();
+    }
+
+    /// Creates the topic by which a controller knows that the cluster has transactions.
+    pub(super) fn use_transactions(&mut self) {
+        let topic = assigned("__transaction_state", &[(0, &[4, 3, 2])]);
+        assert_eq!(create(self, topic).error_code, 0);
     }
 
     /// The state including uncommitted records.

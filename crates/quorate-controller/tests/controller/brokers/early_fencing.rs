@@ -13,9 +13,13 @@ use quorate_wire::metadata::{MetadataRecord, PartitionRecord};
 
 use self::Is::*;
 use super::cluster::*;
+use crate::describe_brokers::{health, view};
+use crate::fixtures::{assigned, create};
 use crate::harness::{self, FEATURES, Harness};
 
 const SILENCE: (&str, &str) = ("quorate.broker.silence.timeout.ms", "1500");
+/// Closed connections count only with a silence timeout. This one outlasts their wait.
+const LONG_SILENCE: (&str, &str) = (SILENCE.0, "8000");
 
 #[derive(Clone, Copy, PartialEq)]
 enum Is {
@@ -109,6 +113,24 @@ impl Watched {
         cluster
     }
 
+    /// Like [`Watched::new`], with transactions, and with a minimum ISR of 1.
+    fn with_transactions(properties: &[(&str, &str)]) -> Watched {
+        let mut cluster = Watched::new(properties);
+        cluster.inherit(&[config("min.insync.replicas", "1")]);
+        cluster.use_transactions();
+        cluster.wait(2000);
+        cluster
+    }
+
+    /// Kills broker 1, and runs the first step of its fencing.
+    fn begin_fencing_on_proof(&mut self) {
+        self.set(&[1], Dead);
+        self.run();
+        self.skip(10);
+        self.step();
+        assert_eq!([0, 2].map(|index| self.partition(index).leader), [2, 1]);
+    }
+
     fn set(&mut self, ids: &[i32], state: Is) {
         let mut outside = self.1.lock().unwrap();
         let now = outside.now_ms;
@@ -181,6 +203,191 @@ fn proof_fences_within_milliseconds_even_below_the_minimum_isr() {
 }
 
 #[test]
+fn with_transactions_a_false_proof_leaves_a_last_in_sync_replica_its_leader() {
+    let mut cluster = Watched::with_transactions(&[]);
+    create(&mut cluster, assigned("solo", &[(0, &[1])]));
+    cluster.set(&[1], Dead);
+    cluster.stays_calm(3000);
+    cluster.set(&[1], Running);
+    cluster.stays_calm(10_000);
+}
+
+#[test]
+fn with_transactions_the_death_of_a_last_in_sync_replica_waits_for_the_session() {
+    for has_transactions in [false, true] {
+        let mut cluster = Watched::new(&[]);
+        if has_transactions {
+            cluster.use_transactions();
+        }
+        create(&mut cluster, assigned("solo", &[(0, &[1])]));
+        cluster.set(&[1], Dead);
+        cluster.fences_after(if has_transactions { 8900 } else { 0 }, 1);
+        assert_eq!(health(&mut cluster).offline, ["solo-0"]);
+    }
+}
+
+#[test]
+fn with_transactions_proof_still_fences_at_once_below_the_minimum_isr() {
+    // A suspicion that a partition has just prevented does not delay the proof.
+    for was_suspected in [false, true] {
+        let mut cluster = Watched::new(&[SILENCE]);
+        cluster.use_transactions();
+        cluster.alter(0, &[1, 2]);
+        if was_suspected {
+            cluster.set(&[1], Paused);
+            cluster.stays_calm(1700);
+        }
+        cluster.set(&[1], Dead);
+        cluster.wait(20);
+        assert_eq!(cluster.fenced(), [1]);
+        assert_eq!(cluster.show(0), "leader 2 isr [2] elr [1]");
+    }
+}
+
+#[test]
+fn proof_counts_once_the_partition_has_another_in_sync_replica() {
+    let mut cluster = Watched::with_transactions(&[]);
+    cluster.alter(2, &[1]);
+    cluster.set(&[1], Dead);
+    cluster.stays_calm(2000);
+    cluster.alter(2, &[1, 3]);
+    cluster.wait(1100);
+    assert_eq!((cluster.fenced(), cluster.partition(2).leader), (vec![1], 3));
+}
+
+#[test]
+fn of_two_brokers_with_proof_one_keeps_their_common_partition() {
+    let mut cluster = Watched::with_transactions(&[]);
+    cluster.alter(1, &[1, 2]);
+    cluster.set(&[1, 2], Dead);
+    cluster.wait(8000);
+    assert_eq!((cluster.fenced(), &*cluster.show(1)), (vec![1], "leader 2 isr [2]"));
+}
+
+#[test]
+fn a_fencing_on_proof_is_abandoned_when_its_broker_becomes_a_last_in_sync_replica() {
+    let mut cluster = Watched::with_transactions(&[]);
+    cluster.alter(2, &[1, 3]);
+    cluster.begin_fencing_on_proof();
+    cluster.fence(3);
+    cluster.set(&[3], Paused);
+    cluster.wait(3000);
+    assert_eq!((cluster.fenced(), &*cluster.show(2)), (vec![3], "leader 1 isr [1]"));
+    cluster.wait(6000);
+    assert_eq!(cluster.fenced(), [1, 3], "the session still ends");
+}
+
+#[test]
+fn proof_fences_no_follower_that_has_become_a_last_in_sync_replica() {
+    let mut cluster = Watched::with_transactions(&[]);
+    let led_by_4 = (3..31).map(|partition_id| {
+        let replicas = [4, if partition_id == 30 { 1 } else { 2 }];
+        let record = PartitionRecord { partition_id, ..partition(&replicas, &replicas) };
+        MetadataRecord::Partition(record)
+    });
+    cluster.inherit(&Vec::from_iter(led_by_4));
+    cluster.wait(2000);
+    cluster.begin_fencing_on_proof();
+    // Broker 4 has not reached partition 30 when broker 1 is about to be fenced.
+    cluster.fence(4);
+    assert_eq!((cluster.fenced(), &*cluster.show(30)), (vec![4], "leader 1 isr [1]"));
+}
+
+#[test]
+fn a_certain_cause_that_joins_a_fencing_on_proof_is_never_abandoned() {
+    let mut cluster = Watched::with_transactions(&[]);
+    cluster.alter(2, &[1, 3]);
+    cluster.begin_fencing_on_proof();
+    cluster.begin(1, |request| request.want_fence = true);
+    cluster.fence(3);
+    assert_eq!(cluster.fenced(), [1, 3]);
+}
+
+#[test]
+fn a_copy_in_a_failed_directory_prevents_no_fencing() {
+    let mut cluster = Watched::with_transactions(&[]);
+    let mut lost = partition(&[1], &[1]);
+    lost.partition_id = 3;
+    lost.leader = -1;
+    lost.directories = vec![directory(1, 7)];
+    cluster.inherit(&[MetadataRecord::Partition(lost)]);
+    cluster.wait(2000);
+    cluster.set(&[1], Dead);
+    cluster.wait(20);
+    assert_eq!(cluster.fenced(), [1]);
+}
+
+#[test]
+fn a_last_in_sync_replica_still_registers_at_once_after_proof() {
+    let mut cluster = Watched::with_transactions(&[]);
+    cluster.alter(2, &[1]);
+    cluster.set(&[1], Dead);
+    cluster.stays_calm(100);
+    cluster.set(&[1], Restarting);
+    cluster.wait(100);
+    assert!(!cluster.is_duplicate(1, |_| {}));
+    assert!(!cluster.beat(1, |_| {}).is_fenced);
+    assert_eq!(cluster.partition(2).leader, 1);
+}
+
+#[test]
+fn the_wait_of_a_last_in_sync_replica_is_reported_as_information_only() {
+    for (has_transactions, is_enabled) in [(true, true), (false, true), (true, false)] {
+        let setting = is_enabled.to_string();
+        let mut cluster = Watched::new(&[("quorate.broker.early.fencing.enable", &setting)]);
+        let lines = |cluster: &mut Watched| {
+            let health = health(cluster);
+            assert_eq!(health.alarms, []);
+            let all = health.information.into_iter();
+            Vec::from_iter(all.filter(|line| line.contains("transactions")))
+        };
+        if has_transactions {
+            cluster.use_transactions();
+        }
+        assert_eq!(lines(&mut cluster), [""; 0]);
+        create(&mut cluster, assigned("solo", &[(0, &[2]), (1, &[3])]));
+        let lines = lines(&mut cluster);
+        assert_eq!(lines.len(), usize::from(has_transactions && is_enabled));
+        for line in lines {
+            let subject = "broker 2 has the last in-sync replica of partition solo-0";
+            assert!(line.contains(subject) && line.contains("such brokers: 2"), "{line}");
+        }
+    }
+}
+
+#[test]
+fn without_a_silence_timeout_closed_connections_fence_no_broker() {
+    let mut cluster = Watched::new(&[]);
+    cluster.set(&[1], Gone);
+    cluster.stays_calm(4500);
+    cluster.set(&[1], Running);
+    cluster.stays_calm(3500);
+    // A crash that no probe sees waits for the session.
+    cluster.set(&[1], Gone);
+    cluster.fences_after(8900, 1);
+}
+
+#[test]
+fn without_a_silence_timeout_closed_connections_still_let_a_restart_register() {
+    let mut cluster = Watched::new(&[]);
+    cluster.set(&[1], Gone);
+    cluster.stays_calm(3500);
+    assert!(!cluster.is_duplicate(1, |_| {}));
+}
+
+#[test]
+fn the_minimum_isr_is_named_as_an_obstacle_only_with_a_silence_timeout() {
+    for (properties, named) in [(&[][..], 0), (&[SILENCE], 1)] {
+        let mut cluster = Watched::new(properties);
+        cluster.alter(0, &[1, 2]);
+        cluster.set(&[1], Firewalled);
+        cluster.wait(1100);
+        let brokers = view(&mut cluster).brokers;
+        assert_eq!(brokers.iter().filter(|broker| !broker.needed_by.is_empty()).count(), named);
+    }
+}
+
+#[test]
 fn a_standby_probes_and_uses_the_proof_as_soon_as_it_leads() {
     let mut cluster = Watched::new(&[]);
     cluster.depose();
@@ -216,7 +423,7 @@ fn a_refusal_proves_nothing_about_a_broker_that_has_outlived_it() {
 
 #[test]
 fn closed_connections_count_after_a_heartbeat_interval_and_a_second() {
-    let mut cluster = Watched::new(&[]);
+    let mut cluster = Watched::new(&[LONG_SILENCE]);
     cluster.set(&[1], Gone);
     cluster.stays_calm(2900);
     cluster.set(&[1], Running);
@@ -228,8 +435,8 @@ fn closed_connections_count_after_a_heartbeat_interval_and_a_second() {
 
 #[test]
 fn a_listener_that_accepts_or_a_pause_leaves_it_to_the_session() {
-    for state in [Disconnected, Paused] {
-        let mut cluster = Watched::new(&[]);
+    for (state, properties) in [(Disconnected, &[LONG_SILENCE][..]), (Paused, &[])] {
+        let mut cluster = Watched::new(properties);
         cluster.set(&[1], state);
         cluster.fences_after(8900, 1);
     }
@@ -238,7 +445,8 @@ fn a_listener_that_accepts_or_a_pause_leaves_it_to_the_session() {
 #[test]
 fn each_setting_turns_off_what_it_names() {
     for (key, delay) in [("probes", 3000), ("early.fencing", 8900)] {
-        let mut cluster = Watched::new(&[(&format!("quorate.broker.{key}.enable"), "false")]);
+        let key = format!("quorate.broker.{key}.enable");
+        let mut cluster = Watched::new(&[(&key, "false"), LONG_SILENCE]);
         assert!(cluster.1.lock().unwrap().probed.is_empty());
         cluster.set(&[1], Dead);
         cluster.fences_after(delay, 1);
@@ -261,7 +469,7 @@ fn nothing_is_early_when_most_brokers_vanish() {
 
 #[test]
 fn a_refusal_during_a_common_fault_never_becomes_proof() {
-    let mut cluster = Watched::new(&[]);
+    let mut cluster = Watched::new(&[LONG_SILENCE]);
     cluster.set(&ALL, Dead);
     assert!(cluster.is_duplicate(1, |_| {}));
     cluster.stays_calm(2000);
@@ -272,7 +480,7 @@ fn a_refusal_during_a_common_fault_never_becomes_proof() {
 
 #[test]
 fn the_wait_starts_again_when_the_majority_or_a_stalled_controller_returns() {
-    let mut cluster = Watched::new(&[]);
+    let mut cluster = Watched::new(&[LONG_SILENCE]);
     cluster.set(&ALL, Gone);
     cluster.wait(3500);
     cluster.set(&[2, 3, 4], Running);
@@ -286,7 +494,7 @@ fn the_wait_starts_again_when_the_majority_or_a_stalled_controller_returns() {
 
 #[test]
 fn suspicion_changes_nothing_while_a_partition_needs_the_broker() {
-    let mut cluster = Watched::new(&[]);
+    let mut cluster = Watched::new(&[LONG_SILENCE]);
     cluster.alter(2, &[1, 2]);
     cluster.set(&[2], Gone);
     cluster.stays_calm(5000);
@@ -297,7 +505,7 @@ fn suspicion_changes_nothing_while_a_partition_needs_the_broker() {
 
 #[test]
 fn suspicion_is_abandoned_when_a_partition_comes_to_need_the_broker() {
-    let mut cluster = Watched::new(&[]);
+    let mut cluster = Watched::new(&[LONG_SILENCE]);
     cluster.set(&[1], Gone);
     cluster.stays_calm(2990);
     cluster.skip(30);
@@ -350,7 +558,7 @@ fn a_brokers_return_ends_the_wait_for_unclean_elections() {
 
 #[test]
 fn a_suspect_is_not_fenced_if_a_partition_that_it_follows_has_come_to_need_it() {
-    let mut cluster = Watched::new(&[]);
+    let mut cluster = Watched::new(&[LONG_SILENCE]);
     let followed = (3..12).map(|partition_id| {
         MetadataRecord::Partition(PartitionRecord {
             partition_id,
@@ -374,7 +582,7 @@ fn a_suspect_is_not_fenced_if_a_partition_that_it_follows_has_come_to_need_it() 
 
 #[test]
 fn of_two_suspects_only_one_leaves_a_minimal_isr() {
-    let mut cluster = Watched::new(&[]);
+    let mut cluster = Watched::new(&[LONG_SILENCE]);
     cluster.set(&[1, 2], Gone);
     cluster.wait(8000);
     assert_eq!((cluster.fenced(), &*cluster.show(1)), (vec![1], "leader 2 isr [2, 3]"));

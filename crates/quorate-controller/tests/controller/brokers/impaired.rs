@@ -1,8 +1,6 @@
-//! Findings about brokers that run but do not work, and the failover from them.
+//! Findings about brokers that run but do not work, and the fencing of a stalled one.
 
 use std::time::Duration;
-
-use quorate_core::message::code::NEW_LEADER_ELECTED;
 
 use super::cluster::*;
 use crate::describe_brokers::health;
@@ -174,89 +172,42 @@ fn a_stall_starts_no_unclean_election() {
 }
 
 #[test]
-fn an_isolated_leader_hands_over_for_a_period_that_doubles() {
-    let cluster = &mut cluster(true);
-    for period in [300, 600] {
-        assert_eq!(cluster.alter(0, &[1]).error_code, NEW_LEADER_ELECTED);
-        cluster.pass(period - 2, &ALL);
-        assert_eq!(
-            [0, 2].map(|it| cluster.show(it)),
-            ["leader 2 isr [1, 2, 3]", "leader 4 isr [1, 4]"]
-        );
-        assert_eq!(findings(cluster), ["replaced-leader 1"]);
-        cluster.pass(4, &ALL);
-        assert_eq!((cluster.partition(0).leader, findings(cluster).len()), (1, 0));
-    }
-    cluster.alter(0, &[1]);
-    assert_eq!(cluster.alter(0, &[2]).isr, [2], "its successor does the same");
-}
-
-#[test]
-fn a_handover_is_undone_if_all_followers_stall_on_it() {
-    for (ids, leader) in [(&[2, 3][..], 1), (&[3], 2)] {
+fn with_transactions_a_stall_takes_no_last_in_sync_replica() {
+    for has_transactions in [false, true] {
         let cluster = &mut cluster(true);
-        let pass = stall(cluster, ids);
-        assert_eq!(cluster.alter(0, &[1]).error_code, NEW_LEADER_ELECTED);
-        pass(cluster, 13);
-        assert_eq!(cluster.partition(0).leader, leader);
-        assert_eq!(cluster.alter(0, &[leader]).isr, [leader]);
-    }
-}
-
-#[test]
-fn a_shrink_is_accepted_if_the_followers_may_be_at_fault() {
-    let doubts: [fn(&mut Cluster); 4] = [
-        |it| drop(it.alter(0, &[1, 2])),
-        |it| drop(it.alter(1, &[2, 1, 4])),
-        |it| stall(it, &[2, 3])(it, 12),
-        |it| it.jump(Duration::from_secs(40)),
-    ];
-    for (index, doubt) in doubts.into_iter().enumerate() {
-        let cluster = &mut cluster(true);
-        doubt(cluster);
-        cluster.pass(2, &ALL);
-        assert_eq!(cluster.alter(0, &[1]).isr, [1], "{index}");
-    }
-}
-
-/// Followers need as long for a new leader's epochs as that has needed itself.
-#[test]
-fn a_shrink_is_accepted_soon_after_the_leader_has_long_been_busy() {
-    for (partitions, busy, rested, is_replaced) in
-        [(200, 20, 85, false), (200, 20, 95, true), (200, 5, 35, true), (100, 20, 35, true)]
-    {
-        let cluster = &mut cluster(true);
-        let pass = stall(cluster, &[1]);
-        let replicas = Vec::from_iter((0..partitions).map(|index| (index, &[1, 2, 3][..])));
-        create(cluster, assigned("new", &replicas));
-        pass(cluster, busy);
-        cluster.pass(rested, &ALL);
-        let response = cluster.alter(0, &[1]);
-        assert_eq!(response.error_code == NEW_LEADER_ELECTED, is_replaced, "{busy} {rested}");
-    }
-}
-
-#[test]
-fn a_shrink_is_accepted_soon_after_many_partitions_have_regained_their_minimum_isr() {
-    for (partitions, isr, rested, is_replaced) in [
-        (150, &[1][..], 85, false),
-        (150, &[1], 95, true),
-        (149, &[1], 35, true),
-        (150, &[1, 2], 35, true),
-    ] {
-        let mut cluster = Cluster::with(33, true, |config| {
-            config.max_idle_interval = Duration::from_secs(1);
-            assert!(config.set("quorate.broker.impaired.failover.enable", "true").unwrap());
-        });
-        cluster.create(2, vec![partition(&[1, 2, 3], isr); partitions]);
-        cluster.pass(31, &ALL);
-        for index in (0..).take(partitions) {
-            assert_eq!(cluster.alter(index, &[1, 2, 3]).isr, [1, 2, 3]);
+        if has_transactions {
+            cluster.use_transactions();
         }
-        cluster.pass(rested, &ALL);
-        let response = cluster.alter(0, &[1]);
-        assert_eq!(response.error_code == NEW_LEADER_ELECTED, is_replaced, "{partitions} {rested}");
+        cluster.pass(1, &ALL);
+        cluster.alter(2, &[1]);
+        cluster.alter(1, &[2, 3, 4]);
+        let pass = stall(cluster, &[1]);
+        pass(cluster, 20);
+        assert_eq!(cluster.is_fenced(1), !has_transactions);
+        if has_transactions {
+            let message = health(cluster).alarms.remove(0).message;
+            let reason = "last in-sync copy of t-2, and the cluster has transactions";
+            assert!(message.contains(reason), "{message}");
+            cluster.alter(2, &[1, 4]);
+            pass(cluster, 10);
+            assert_eq!((cluster.is_fenced(1), cluster.partition(2).leader), (true, 4));
+        }
     }
+}
+
+#[test]
+fn an_isolated_leader_keeps_its_partitions_and_is_reported_with_the_cure() {
+    let cluster = &mut cluster(true);
+    let response = cluster.alter(0, &[1]);
+    assert_eq!((response.error_code, response.isr), (0, vec![1]));
+    cluster.pass(40, &ALL);
+    assert_eq!([0, 2].map(|index| cluster.partition(index).leader), [1, 1]);
+    assert_eq!(findings(cluster), ["isolated-leader 1"]);
+    let message = health(cluster).alarms.remove(0).message;
+    assert!(message.contains("Let the other brokers reach it"), "{message}");
+    assert!(!message.contains("failover"), "{message}");
+    cluster.alter(0, &[1, 2, 3]);
+    assert_eq!(findings(cluster), NONE);
 }
 
 #[test]

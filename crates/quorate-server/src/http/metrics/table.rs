@@ -172,7 +172,7 @@ const CONTROLLER: &[Metric] = metrics! {
     "1 if a broker is demoted, so that it leads only where no other in-sync replica can."
     => Family(&["broker"], |s| broker_flags(s, |it| Some(it.is_demoted)));
     quorate_controller_broker_probed []
-    "1 if the probe of an unfenced broker is connected. While it is 0, a crash of the broker takes seconds longer to notice. Active controller only."
+    "1 if the probe of an unfenced broker is connected. While it is 0, a crash of the broker is by default noticed only when its session ends. Active controller only."
     => Family(&["broker"], |s| broker_flags(s, |it| status::is_probed(s, it)));
     quorate_controller_early_fencings_total []
     "The brokers that this node fenced before their sessions ended, by evidence: refused, disconnected, silent or stalled."

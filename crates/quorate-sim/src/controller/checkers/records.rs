@@ -37,8 +37,7 @@ impl Election {
 /// that stays in sync. It can add the new leader to the ISR.
 pub(crate) fn is_handover(model: &Model, old: &Partition, new: &Partition) -> bool {
     let is_removed = old.removing.contains(&old.leader) && !new.replicas.contains(&old.leader);
-    let is_demoted = (model.has_failover || model.demoted.contains(&old.leader))
-        && new.isr.contains(&old.leader);
+    let is_demoted = model.demoted.contains(&old.leader) && new.isr.contains(&old.leader);
     (is_removed || is_demoted) && !new.is_recovering
 }
 

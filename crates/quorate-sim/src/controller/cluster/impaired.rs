@@ -1,7 +1,8 @@
 //! Brokers that run but do not work, and the checks of the failover from them.
 //!
-//! In a calm run, no session expires and no broker stops, so every fencing is one for a stall. The
-//! other runs mix these faults with all others, under the general checkers.
+//! In a calm run, no session expires and no broker stops, so every fencing is an early one: for a
+//! stall, or in the scenario `fencing` on false evidence. The other runs mix these faults with all
+//! others, under the general checkers.
 
 use quorate_core::Offset;
 use quorate_wire::metadata::MetadataRecord;
@@ -62,6 +63,7 @@ impl Cluster {
             MetadataRecord::PartitionChange(it) => {
                 self.check_partition((it.topic_id, it.partition_id), before, after)
             }
+            _ if self.settings.impairments == 0 => Ok(()),
             MetadataRecord::BrokerRegistrationChange(it) if it.fenced > 0 => {
                 self.count(Extra::StalledFenced);
                 self.check_fencing(broker_index(it.broker_id), offset)
@@ -110,10 +112,20 @@ impl Cluster {
             for id in old.isr.iter().filter(|id| !new.isr.contains(id)) {
                 self.impairments[broker_index(*id)].dropped_at = Some(self.now);
             }
-            if self.now < leader.outages.listener && old.leader != new.leader && old.isr == new.isr
-            {
-                self.count(Extra::IsolatedReplaced);
-            }
+        }
+        if new.has_gone_offline(old) {
+            self.count(if self.settings.impairments > 0 {
+                Extra::StallOffline
+            } else {
+                Extra::LieOffline
+            });
+            ensure(!before.has_transactions(), || {
+                format!("an early fencing takes {key:?} offline, although there are transactions")
+            })?;
+        }
+        // The rule for a stalled broker. After proof, the unclean election waits instead.
+        if self.settings.impairments == 0 {
+            return Ok(());
         }
         let is_last = old.isr.len() == 1 && old.replicas.len() > 1 && old.replicas == new.replicas;
         let is_gone = new.leader == NO_LEADER || !new.isr.contains(&old.leader);

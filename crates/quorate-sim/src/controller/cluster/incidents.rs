@@ -17,7 +17,7 @@ mod timeline;
 mod truth;
 mod verdict;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use quorate_controller::Controller;
 use quorate_core::OffsetAndEpoch;
@@ -38,8 +38,9 @@ use super::network::Caller;
 use crate::clock::Micros;
 use crate::controller::evidence::Appearances;
 use crate::controller::incidents::script::{self, Event};
-use crate::controller::incidents::shape::{Addition, Shape, Timers};
+use crate::controller::incidents::shape::{Shape, Timers};
 use crate::controller::incidents::{Comparison, Harm, Reference, Results};
+use crate::controller::model::PartitionKey;
 use crate::controller::rpc::Response;
 use crate::controller::settings::Settings;
 use crate::facts::Facts;
@@ -71,6 +72,8 @@ pub(crate) struct Run {
     doctor: Doctor,
     truth: Truth,
     doubts: Doubts,
+    /// For each broker, the latest partition that it led until that went offline, and the time.
+    taken_offline: BTreeMap<i32, (PartitionKey, Micros)>,
     approval: Option<Approval>,
     /// What keeps the cluster from its rest, as of the last tick.
     unrest: Option<String>,
@@ -98,6 +101,7 @@ impl Run {
             doctor: Doctor::default(),
             truth: Truth::new(shape.brokers),
             doubts: Doubts::default(),
+            taken_offline: BTreeMap::new(),
             approval: None,
             unrest: Some("the faults have not ended".to_owned()),
             timeline: Timeline::new(&shape),
@@ -162,8 +166,7 @@ impl Drop for Run {
 impl Cluster {
     pub(crate) fn for_incidents(plan: &Plan, seed: u64, run: Run) -> Cluster {
         let settings = Settings::for_incidents(&run.shape);
-        let has_failover = run.shape.has(Addition::Failover);
-        let cluster = Cluster::with_settings(plan, settings, Random::new(!seed), has_failover);
+        let cluster = Cluster::with_settings(plan, settings, Random::new(!seed));
         Cluster { incidents: Some(Box::new(run)), ..cluster }
     }
 

@@ -6,6 +6,7 @@ use std::num::NonZeroU32;
 use quorate_controller::ControllerConfig;
 
 use crate::clock::{MS, Micros, SECOND};
+use crate::controller::model::TRANSACTION_TOPIC;
 use crate::plan::Plan;
 use crate::random::Random;
 
@@ -55,8 +56,7 @@ impl Timers {
         4 * self.lag
     }
 
-    /// The time after the end of the faults by which every documented wait has expired. The longest
-    /// is the demotion of a leader that was isolated for the second time.
+    /// The time after the end of the faults by which every documented wait has expired.
     pub(crate) fn longest_rest(self) -> Micros {
         40 * self.lag
     }
@@ -143,7 +143,7 @@ impl Shape {
         let brokers = random.pick(&[3, 3, 4, 5, 6]);
         let has_new_broker = random.percent(25) && brokers > 3;
         let used_brokers = brokers - usize::from(has_new_broker);
-        Shape {
+        let mut shape = Shape {
             timers,
             additions,
             compared,
@@ -162,7 +162,17 @@ impl Shape {
             has_client_file: random.percent(60),
             has_probes: random.percent(80),
             has_silence_timeout: random.percent(40),
+        };
+        if random.percent(35) {
+            shape.topics.push(Topic {
+                name: TRANSACTION_TOPIC,
+                partitions: 1,
+                factor: 3,
+                leader: None,
+                allows_unclean_election: false,
+            });
         }
+        shape
     }
 
     /// Returns the shape of the reference run.

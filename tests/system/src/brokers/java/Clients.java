@@ -73,6 +73,8 @@ public final class Clients {
             case "transact" -> Transactions.abortAndCommit();
             case "open-transaction" -> Transactions.open();
             case "commit-transaction" -> Transactions.commitAndRead();
+            case "begin-across" -> Transactions.beginAcross(List.of(words[1].split(",")));
+            case "commit-across" -> Transactions.commitAcross();
             case "burst" -> Topics.BURST.release(4);
             case "describe" -> Topics.describe();
             case "try-describe" -> Topics.tryDescribe();

@@ -145,6 +145,20 @@ final class Transactions {
         open.beginAndStore("open");
     }
 
+    /** Leaves a transaction open that has stored one message in each of these topics. */
+    static void beginAcross(List<String> topics) throws Exception {
+        open = new Transactions(
+            Map.of("transactional.id", "across", "transaction.timeout.ms", OUTAGE_MS));
+        open.begin(List.of());
+        for (String name : topics) {
+            open.producer.send(Clients.message(name, 0, "across")).get();
+        }
+    }
+
+    static void commitAcross() {
+        open.producer.commitTransaction();
+    }
+
     private void beginAndStore(String value) throws Exception {
         begin(List.of());
         producer.send(Clients.message(topic, 0, value)).get();

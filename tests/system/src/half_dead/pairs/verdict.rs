@@ -191,12 +191,6 @@ impl Finding {
                 let mut partitions = truth.partitions.values();
                 fault.is_some() || partitions.any(|partition| !partition.isr.contains(&node))
             }
-            // If the disks of all followers hang, a healthy leader looks isolated for a moment. The
-            // warning about its replacement stays. See docs/operating/fencing.md.
-            "replaced-leader" => {
-                let mut others = BROKERS.into_iter().filter(|id| *id != node);
-                fault.is_some() || others.all(|id| truth.has(id, &[Row::Disk(Disk::Hung)]))
-            }
             _ => fault.is_some(),
         }
     }

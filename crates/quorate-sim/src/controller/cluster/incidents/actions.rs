@@ -3,7 +3,6 @@
 
 use super::{NO_HARM, Run};
 use crate::checkers::ensure;
-use crate::clock::Micros;
 use crate::controller::broker::{Phase, broker_id, broker_index};
 use crate::controller::cluster::Cluster;
 use crate::controller::incidents::script::BrokerFault;
@@ -28,7 +27,9 @@ impl Cluster {
         if has_expired || broker.phase == Phase::ShuttingDown {
             return "fences";
         }
-        if !broker.is_serving() {
+        let is_serving = broker.is_serving();
+        self.verify(NO_HARM, self.check_last_replicas(run, id));
+        if !is_serving {
             self.count(Extra::FencedEarly);
             return "fences early the dead";
         }
@@ -53,6 +54,24 @@ impl Cluster {
         "fences the stalled"
     }
 
+    /// Checks that an early fencing takes no partition offline in a cluster with transactions.
+    fn check_last_replicas(&self, run: &Run, id: i32) -> Result<(), String> {
+        let model = self.timeline.latest();
+        let broker = &self.brokers[broker_index(id)];
+        // The records of the partitions precede the fencing in its batch.
+        let Some((key, _)) = run.taken_offline.get(&id).filter(|(_, at)| *at == self.now) else {
+            return Ok(());
+        };
+        // A new process and the failure of the last directory are no evidence, but facts.
+        let has_restarted = broker.incarnation() != model.brokers[&id].incarnation;
+        let is_fact = (has_restarted && broker.phase != Phase::Down)
+            || broker.working_directories().is_empty();
+        ensure(is_fact || !model.has_transactions(), || {
+            let name = model.partition_name(*key);
+            format!("the early fencing of broker {id} takes {name} offline, beside transactions")
+        })
+    }
+
     /// Judges the moves that a change of a partition starts, and a handover in place of a shrink.
     pub(super) fn judge_change(
         &mut self,
@@ -63,6 +82,9 @@ impl Cluster {
     ) {
         for id in new.adding.iter().filter(|id| !old.adding.contains(id)) {
             self.verify(NO_HARM, self.check_receiver(run, *id));
+        }
+        if new.has_gone_offline(old) {
+            run.taken_offline.insert(old.leader, (key, self.now));
         }
         let has_shrunk = old.isr.iter().any(|id| !new.isr.contains(id));
         if has_shrunk && old.leader != NO_LEADER && old.leader == new.leader {
@@ -80,11 +102,9 @@ impl Cluster {
         if !has_proposed || old.leader != old.replicas[0] || old.replicas != new.replicas {
             return;
         }
-        self.count(Extra::LeaderReplaced);
-        let since = run.truth.settled_at.saturating_sub(RECENT * run.timers().lag);
-        let is_justified = self.may_blame_leader(run, leader, since);
-        let needless = || format!("broker {} is replaced, although it works", broker_id(leader));
-        self.verify(NO_HARM, ensure(is_justified, needless));
+        let is_demoted = self.timeline.latest().demoted.contains(&old.leader);
+        let replaced = || format!("broker {} is replaced as it changes an ISR", broker_id(leader));
+        self.verify(NO_HARM, ensure(is_demoted, replaced));
     }
 
     /// Checks that a move starts on no broker that the controller must know to be unfit for it.
@@ -102,14 +122,13 @@ impl Cluster {
     }
 
     /// Whether a leader has had a fault that keeps its followers away, or looks as if it had.
-    pub(super) fn may_blame_leader(&mut self, run: &Run, leader: usize, since: Micros) -> bool {
-        if run.faults.of_broker(leader, since).any(BrokerFault::keeps_followers_away) {
+    pub(super) fn may_blame_leader(&mut self, run: &Run, leader: usize) -> bool {
+        if run.faults.of_broker(leader, 0).any(BrokerFault::keeps_followers_away) {
             return true;
         }
         let others = (0..self.brokers.len()).filter(|index| *index != leader);
-        let failed = others.filter(|index| {
-            run.faults.of_broker(*index, since).any(BrokerFault::stops_fetches_unseen)
-        });
+        let failed = others
+            .filter(|index| run.faults.of_broker(*index, 0).any(BrokerFault::stops_fetches_unseen));
         let have_followers_failed = failed.count() >= 2;
         if have_followers_failed {
             self.count(Extra::FollowersFailed);

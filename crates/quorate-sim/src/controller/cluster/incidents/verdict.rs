@@ -212,10 +212,8 @@ impl Cluster {
             }
             FindingKind::UnstableBroker => is_unusual(own, faults_since(0)),
             FindingKind::FalseFencing => faults_since(0) > 0,
-            FindingKind::IsolatedLeader | FindingKind::ReplacedLeader => {
-                // A demotion outlasts its cause, and the followers need time to catch up.
-                self.may_blame_leader(run, index, 0)
-            }
+            // The finding outlasts its cause, because the followers need time to catch up.
+            FindingKind::IsolatedLeader => self.may_blame_leader(run, index),
             _ => false,
         }
     }

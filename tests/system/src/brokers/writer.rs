@@ -13,9 +13,9 @@ use quorate_testkit::{
     Process, ProcessCluster, TIMEOUT, Task, complete_lines, run, stdout_of, wait_for,
 };
 
-use crate::brokers::kcat;
+use super::kcat;
 
-pub(super) struct Writer {
+pub(crate) struct Writer {
     topic: String,
     state: Arc<Mutex<State>>,
     sender: Task,
@@ -33,7 +33,7 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
 }
 
 impl Writer {
-    pub(super) fn start(
+    pub(crate) fn start(
         cluster: &ProcessCluster,
         topic: &str,
         settings: &[&str],
@@ -76,27 +76,27 @@ impl Writer {
         Ok(Writer { topic: topic.to_owned(), state, sender })
     }
 
-    pub(super) fn topic(&self) -> &str {
+    pub(crate) fn topic(&self) -> &str {
         &self.topic
     }
 
     /// The time since the last acknowledgement.
-    pub(super) fn wait(&self) -> Duration {
+    pub(crate) fn wait(&self) -> Duration {
         lock(&self.state).acknowledged_at.elapsed()
     }
 
     /// The longest time between two acknowledgements.
-    pub(super) fn longest_wait(&self) -> Duration {
+    pub(crate) fn longest_wait(&self) -> Duration {
         lock(&self.state).longest_wait
     }
 
     /// Starts the measurement of the longest wait again.
-    pub(super) fn forget_waits(&self) {
+    pub(crate) fn forget_waits(&self) {
         lock(&self.state).longest_wait = Duration::ZERO;
     }
 
     /// Waits until every message is acknowledged. Returns how many are lost, and how many were sent.
-    pub(super) fn finish(self, cluster: &ProcessCluster) -> Result<(usize, usize)> {
+    pub(crate) fn finish(self, cluster: &ProcessCluster) -> Result<(usize, usize)> {
         Task::stop_all([self.sender])?;
         let process = lock(&self.state).process.take();
         if let Some(mut process) = process {
