@@ -196,7 +196,8 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         // Evidence can be false, so an early fencing never takes a partition below its floor.
         let mut kept = Vec::new();
         for &(id, floor) in &self.suspects {
-            let others = isr.iter().filter(|&&id| self.is_available(id, directory(id))).count();
+            let is_alive = |id: i32| self.is_available(id, directory(id)) && !self.may_be_dead(id);
+            let others = isr.iter().filter(|&&id| is_alive(id)).count();
             let is_needed = match floor {
                 Floor::MinIsr => others < rules.min_isr.min(partition.replicas().len()),
                 Floor::OneReplica => others == 0 && isr.contains(&id) && !is_lost(id),
@@ -301,11 +302,9 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
     pub(crate) fn first_that_needs(&mut self, broker: i32, floor: Floor) -> Option<PartitionId> {
         let mut partitions = self.turn.latest().partitions_in(PartitionSet::Isr(broker), None);
         let found = partitions.find(|&partition| match floor {
-            Floor::MinIsr => {
-                self.others_in_sync(partition, broker).count() < self.min_isr(partition)
-            }
+            Floor::MinIsr => self.others_alive(partition, broker).count() < self.min_isr(partition),
             Floor::OneReplica => {
-                self.others_in_sync(partition, broker).next().is_none()
+                self.others_alive(partition, broker).next().is_none()
                     && !self.is_lost(broker, partition.directory_of(broker).unwrap_or_default())
             }
         });
@@ -375,6 +374,16 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         partition.isr().iter().copied().filter(move |&id| {
             id != broker && self.is_available(id, partition.directory_of(id).unwrap_or_default())
         })
+    }
+
+    /// The other in-sync replicas on which an early fencing can rely.
+    fn others_alive(&self, partition: Partition<'_>, broker: i32) -> impl Iterator<Item = i32> {
+        self.others_in_sync(partition, broker).filter(|&id| !self.may_be_dead(id))
+    }
+
+    /// Whether there is proof against a broker. It can still be active, because a partition needs it.
+    fn may_be_dead(&self, broker: i32) -> bool {
+        self.removals.may_return.contains(&broker)
     }
 
     /// Whether a broker's replica in this directory may be in an ISR.

@@ -49,6 +49,10 @@ impl Updater<'_, '_, '_> {
             return None;
         }
 
+        if !self.suspects.is_empty() && isr.iter().any(|&member| self.may_be_dead(member)) {
+            return None;
+        }
+
         let keeps_leader = isr.contains(&partition.leader());
         if keeps_leader && leaves_before_fencing {
             return None;
