@@ -120,7 +120,17 @@ impl FalseClaims {
         if config.name != MIN_INSYNC_REPLICAS.name || before.elr_enabled() {
             return;
         }
-        for partition in before.partitions_in(PartitionSet::WithElr, None) {
+        // A batch can change many topics, so each record visits only the partitions of its own.
+        let mut only_topic = None;
+        if config.resource_type == TOPIC_RESOURCE {
+            let Some(topic) = before.topic_by_name(&config.resource_name) else { return };
+            only_topic = Some(topic.id());
+        }
+        let after = only_topic.map(|topic| PartitionId::new(topic, -1));
+        for partition in before.partitions_in(PartitionSet::WithElr, after) {
+            if only_topic.is_some_and(|topic| topic != partition.id().topic) {
+                break;
+            }
             for &broker in partition.elr() {
                 if is_outdated(before, partition, broker) {
                     self.noted.insert((partition.id(), broker));
