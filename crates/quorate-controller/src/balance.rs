@@ -154,7 +154,7 @@ impl Balancer {
             });
             let is_resumed = match kind {
                 Kind::Heal => true,
-                Kind::Drain => has_new_drain || !resumed.is_empty(),
+                Kind::Drain => has_new_drain || (!resumed.is_empty() && self.healer.drain_failure.is_none()),
                 _ => false,
             };
             let step = if is_resumed {
