@@ -154,7 +154,9 @@ impl Balancer {
             });
             let is_resumed = match kind {
                 Kind::Heal => true,
-                Kind::Drain => has_new_drain || (!resumed.is_empty() && self.healer.drain_failure.is_none()),
+                Kind::Drain => {
+                    has_new_drain || (!resumed.is_empty() && self.healer.drain_failure.is_none())
+                }
                 _ => false,
             };
             let step = if is_resumed {

@@ -13,7 +13,7 @@
 
 mod empty;
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
@@ -96,8 +96,8 @@ pub(crate) struct Repair {
     confirmed: BTreeSet<NodeId>,
     /// The voters that rejected an empty voter's pre-vote, and so may have records (`empty.rs`).
     refused: BTreeSet<NodeId>,
-    /// The voters that cannot respond to an empty voter's pre-vote.
-    outdated: BTreeSet<NodeId>,
+    /// The voters that cannot respond to an empty voter's pre-vote, and when to ask each again.
+    outdated: BTreeMap<NodeId, Instant>,
     /// A candidate has requested this replica's vote since it last had a leader.
     is_vote_needed: bool,
     /// The epoch is above any in which this replica can have voted.
@@ -111,7 +111,7 @@ impl Repair {
             target: None,
             confirmed: BTreeSet::new(),
             refused: BTreeSet::new(),
-            outdated: BTreeSet::new(),
+            outdated: BTreeMap::new(),
             is_vote_needed: false,
             has_skipped_epochs: false,
         }
@@ -129,9 +129,12 @@ impl Replica {
         let repair = self.repair.as_ref()?;
         let (is_log_intact, is_empty) = (repair.loss == Loss::Votes, self.is_empty_voter());
         let leader = self.responding_leader();
-        let while_empty = |voters: &BTreeSet<NodeId>| {
-            if is_empty { voters.iter().copied().collect() } else { Vec::new() }
-        };
+        let mut used_voters = Vec::new();
+        let mut outdated_voters = Vec::new();
+        if is_empty {
+            used_voters.extend(&repair.refused);
+            outdated_voters.extend(repair.outdated.keys());
+        }
         Some(RepairStatus {
             is_election_state_lost: self.is_election_state_lost(),
             is_log_intact,
@@ -144,8 +147,8 @@ impl Replica {
             },
             majority: self.voters().majority(),
             is_empty,
-            used_voters: while_empty(&repair.refused),
-            outdated_voters: while_empty(&repair.outdated),
+            used_voters,
+            outdated_voters,
             has_new_majority: self.has_new_majority(),
         })
     }

@@ -10,7 +10,7 @@ use core::fmt;
 
 use super::{EMPTY_VOTER, Loss, RepairStatus, list, recovery_step};
 use crate::guard::Permission;
-use crate::ids::{Epoch, NodeId, Offset};
+use crate::ids::{Epoch, Instant, NodeId, Offset};
 use crate::message::{ErrorCode, Request, VoteRequest, VoteResponse};
 use crate::outbox::Context;
 use crate::replica::Replica;
@@ -43,11 +43,11 @@ impl Replica {
     }
 
     /// Notes a voter that cannot confirm an empty log, so that the status can name the cause.
-    pub(crate) fn note_voter_without_pre_vote(&mut self, voter: NodeId) {
+    pub(crate) fn note_voter_without_pre_vote(&mut self, now: Instant, voter: NodeId) {
         if self.is_empty_voter()
             && let Some(repair) = &mut self.repair
         {
-            repair.outdated.insert(voter);
+            repair.outdated.insert(voter, now + self.config.election_timeout);
         }
     }
 
@@ -86,7 +86,11 @@ impl Replica {
     }
 
     pub(super) fn probe_empty_logs(&mut self, cx: &mut Context<'_>) {
-        let ready = self.unconfirmed_voters().filter(|id| self.outbox.is_ready(*id));
+        let Some(repair) = &self.repair else { return };
+        // A voter without pre-votes names its leader only in a Fetch response. The pause leaves its
+        // connection free for that Fetch.
+        let is_due = |id: &NodeId| repair.outdated.get(id).is_none_or(|due| *due <= cx.now);
+        let ready = self.unconfirmed_voters().filter(|id| self.outbox.is_ready(*id) && is_due(id));
         for id in ready.collect::<alloc::vec::Vec<_>>() {
             let Some(to) = self.voter_destination(id) else { continue };
             let request = VoteRequest {

@@ -250,7 +250,7 @@ impl Replica {
             Unreachable::UnsupportedVersion | Unreachable::TopLevel(ErrorCode::UNSUPPORTED_VERSION)
         );
         if has_no_pre_vote {
-            self.note_voter_without_pre_vote(from);
+            self.note_voter_without_pre_vote(cx.now, from);
         }
         if has_no_pre_vote
             && matches!(&self.role, Role::Prospective(role) if !role.is_hinted())
