@@ -134,14 +134,14 @@ impl<A: App> Cluster<A> {
             app::format(cluster.dir(id), "test", id).voters(voters)?;
             cluster.restart(id).await?;
         }
-        cluster.leader().await?;
         let voting = timeout(LEADER_TIMEOUT, cluster.all_can_vote()).await;
-        voting.map_err(|_| "a first voter has not copied the leader's log")?;
+        voting.map_err(|_| "the first voters have not all heard from each other")?;
+        cluster.leader().await?;
         Ok(cluster)
     }
 
-    /// Waits for a voter that was slower than the first election, and so repairs its log before it
-    /// votes. Until then, the cluster would not survive the loss of its leader.
+    /// Waits until each first voter has heard from the others, or has copied a leader's log. Until
+    /// then, the cluster would not survive the loss of its leader.
     async fn all_can_vote(&self) {
         for node in self.nodes.iter().flatten() {
             while node.metrics().await.storage.repair.is_some() {
