@@ -25,6 +25,9 @@ pub struct Plan {
     pub joins: Vec<bool>,
     /// The RPC versions of each node.
     pub generations: Vec<Generation>,
+    /// Whether the first voters have heard from each other before the run, so that only their later
+    /// disks wait. A voter that ends its wait late can cause an election, which a scenario may count.
+    pub have_voters_met: bool,
     /// The nodes that stand for Kafka 4.4 or Quorate 0.1.5, whose empty voters vote at once.
     pub unguarded: Vec<usize>,
     /// Whether each node detects a leader failure on the connection. Otherwise it waits for the
@@ -561,6 +564,7 @@ impl Plan {
             changes_voters: false,
             joins: vec![false; nodes],
             generations: vec![Generation::Newest; nodes],
+            have_voters_met: true,
             unguarded: Vec::new(),
             hints: vec![true; nodes],
             clock_rates: vec![1_000_000; nodes],

@@ -34,6 +34,7 @@ pub(super) fn drawn(
 ) -> Plan {
     let quiet_at = random.within(15, 50) * SECOND;
     let mut plan = Plan::calm(voters, observers, is_dynamic, quiet_at);
+    plan.have_voters_met = false;
     plan.timeouts = Timeouts::drawn(random);
     if random.percent(35) {
         let old: &[Generation] = if is_dynamic {

@@ -251,6 +251,8 @@ impl<W: Workload> World<'_, W> {
         image.replace_log(end, &self.facts.committed);
         for node in nodes {
             self.replace_disk(node);
+            // A first voter may not have finished its repair. The recovery replaces that log too.
+            self.facts.nodes[node].loss = None;
             let machine = &mut self.machines[node];
             machine.disk = SimFs::new(MemFs::new([data_dir().as_path()]));
             let (id, directory) = (OffsetAndEpoch::new(end, epoch), Some(machine.directory));

@@ -28,7 +28,10 @@ impl<W: Workload> World<'_, W> {
         if self.machines[node].is_rotten || loss.is_some_and(|loss| loss != Loss::Votes) {
             return;
         }
-        if self.quiet.is_none() && random.percent(after_kafka) {
+        // After Kafka, a voter without records waits again, and the others must be a majority.
+        let waits_again = self.is_guarded(node) && self.facts.nodes[node].durable.end().0 == 0;
+        let has_majority = !waits_again || self.can_lose(node);
+        if self.quiet.is_none() && random.percent(after_kafka) && has_majority {
             self.pretend_kafka_ran(node, random.percent(30));
         }
         if formats {

@@ -42,10 +42,16 @@ pub(super) fn machines<M>(plan: &Plan, bootstrap: &[Bytes]) -> (Vec<Machine<M>>,
         let is_voter = index < plan.voters;
         let first = if is_voter { voters.clone() } else { VoterSet::default() };
         let disk = machine::formatted(plan, index, directory, &first, bootstrap);
-        let past = plan.logs.get(index).filter(|log| !log.is_empty());
-        let image = past.map(|log| preload(plan, index, &disk, log)).unwrap_or_default();
+        let is_guarded_voter = is_voter && plan.voters > 1 && plan.is_guarded(index, true);
+        let image = match plan.logs.get(index) {
+            Some(log) if !log.is_empty() => preload(plan, index, &disk, log),
+            _ if is_guarded_voter && plan.have_voters_met => {
+                preload(plan, index, &disk, &[(0, None)])
+            }
+            _ => Image::default(),
+        };
         // A voter that waits for the others is no part of an undamaged majority.
-        let waits = is_voter && plan.voters > 1 && past.is_none() && plan.is_guarded(index, true);
+        let waits = is_guarded_voter && image.election.is_none();
         let machine = Machine {
             disk,
             clock: Clock::new(plan.clock_rates.get(index).copied().unwrap_or(1_000_000)),
@@ -236,7 +242,9 @@ impl<W: Workload> World<'_, W> {
         }
         let before = &self.facts.nodes[node];
         let survived = found.log.len() > before.durable.log.len() && !before.pending.is_empty();
-        let is_new_voter = loss == Some(Loss::Unknown) && before.durable.election.is_none();
+        // Kafka leaves no sign that an empty voter's wait has ended.
+        let is_unused = before.durable.election.is_none() || self.machines[node].may_lose_votes;
+        let is_new_voter = loss == Some(Loss::Unknown) && is_unused && found.end() == Offset::ZERO;
         let machine = &mut self.machines[node];
         let is_log_intact = loss == Some(Loss::Votes);
         let is_explained =
