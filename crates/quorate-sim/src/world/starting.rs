@@ -245,6 +245,12 @@ impl<W: Workload> World<'_, W> {
         // Kafka leaves no sign that an empty voter's wait has ended.
         let is_unused = before.durable.election.is_none() || self.machines[node].may_lose_votes;
         let is_new_voter = loss == Some(Loss::Unknown) && is_unused && found.end() == Offset::ZERO;
+        if is_new_voter && self.machines[node].may_lose_votes {
+            // The run itself has deleted every copy of the election state.
+            let facts = &mut self.facts.nodes[node];
+            facts.durable.election.clone_from(&found.election);
+            facts.pending.clear();
+        }
         let machine = &mut self.machines[node];
         let is_log_intact = loss == Some(Loss::Votes);
         let is_explained =
