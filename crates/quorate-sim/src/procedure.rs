@@ -58,6 +58,8 @@ pub(crate) enum Step {
     Start(usize, Range<usize>),
     /// Waits until each node has a committed record.
     AwaitRecords(Range<usize>),
+    /// Waits until none of the nodes is under repair, as a first voter can be that was slow.
+    AwaitRepairs(Range<usize>),
     /// Waits until the nodes have caught up with one leader, and none is under repair.
     AwaitHealthy(Range<usize>),
     /// Waits until these nodes are the voters, and each has known that for a second.
@@ -107,7 +109,9 @@ impl Procedure {
 
     pub(crate) fn steps(self, plan: &Plan, random: &mut Random) -> Vec<Step> {
         let (voters, nodes) = (plan.voters, plan.nodes());
-        let mut script = Script::new(vec![Step::AwaitRecords(0..voters)], random);
+        // The manual has the operator check the quorum first. A voter under repair counts as down.
+        let checks = vec![Step::AwaitRecords(0..voters), Step::AwaitRepairs(0..voters)];
+        let mut script = Script::new(checks, random);
         script.sleep(plan.quiet_at / 3);
         match self {
             Procedure::Add => (voters..nodes).for_each(|node| script.add(node)),

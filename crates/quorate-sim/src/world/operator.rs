@@ -206,6 +206,9 @@ impl<W: Workload> World<'_, W> {
                 let Some((first, _)) = self.facts.committed.first() else { return false };
                 return self.facts.nodes[nodes].iter().all(|node| node.durable.has(0, first));
             }
+            Step::AwaitRepairs(nodes) => {
+                return self.facts.nodes[nodes].iter().all(|node| node.loss.is_none());
+            }
             Step::AwaitHealthy(mut nodes) => return nodes.all(|node| self.is_healthy(node)),
             Step::AwaitVoters(nodes) => {
                 self.select_history_of(nodes.start);
