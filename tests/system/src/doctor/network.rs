@@ -23,6 +23,8 @@ pub(super) fn partitions(stage: &Stage) -> Result<()> {
         start_within(&mut cluster, id.into(), &mut network::command(id))?;
     }
     let mut doctor = stage.doctor(&cluster);
+    // The voters are empty until each has heard from the others.
+    doctor.passing(&["under-repair"]);
     let leader = doctor.finds_nothing()?["leaderId"].as_i64().context("no leader")?;
     let leader = u8::try_from(leader)?;
     let [first, second] = followers(leader.into()).map(u8::try_from);
