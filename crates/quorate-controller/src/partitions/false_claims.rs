@@ -22,7 +22,7 @@ use super::directories::{is_online, is_unknown};
 use crate::configs::parse_min_insync_replicas;
 use crate::configs::schema::MIN_INSYNC_REPLICAS;
 
-/// What the log has shown about claims since the last snapshot was loaded.
+/// The evidence of false claims in the records since the last loaded snapshot.
 #[derive(Default)]
 pub(crate) struct FalseClaims {
     /// The brokers whose claim to a partition is false, until they join its ISR. There is at most
