@@ -303,6 +303,10 @@ impl<W: Workload> World<'_, W> {
 
     fn is_healthy(&self, node: usize) -> bool {
         let Some(leader) = self.facts.leader() else { return false };
+        // `doctor` reports a failed disk at once, although the process still runs for a moment.
+        if self.machines[node].process.as_ref().is_some_and(|process| process.store_failed) {
+            return false;
+        }
         let (epoch, node) = (self.facts.nodes[leader].role_epoch, &self.facts.nodes[node]);
         let Some((last, _)) = self.facts.committed.last() else { return false };
         let has_caught_up = node.durable.has(self.facts.committed.len() - 1, last);
