@@ -8,13 +8,14 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::{Process, ProcessCluster, Release, TIMEOUT, run};
 
 /// The scripts in Kafka's `bin` directory and their classes in `org.apache.kafka.tools`.
-const CLASSES: [(&str, &str); 12] = [
+const CLASSES: [(&str, &str); 13] = [
     ("kafka-acls", "AclCommand"),
     ("kafka-cluster", "ClusterTool"),
     // It is in this package in 4.4, but not in 4.0.
     ("kafka-configs", "ConfigCommand"),
     ("kafka-console-consumer", "consumer.ConsoleConsumer"),
     ("kafka-console-producer", "ConsoleProducer"),
+    ("kafka-delete-records", "DeleteRecordsCommand"),
     ("kafka-features", "FeatureCommand"),
     ("kafka-get-offsets", "GetOffsetShell"),
     ("kafka-leader-election", "LeaderElectionCommand"),
