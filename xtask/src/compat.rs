@@ -1,10 +1,11 @@
-//! `cargo xtask compat`: programs and data directories of every release still work.
+//! `cargo xtask compat`: the programs, scripts and clusters of the last release still work.
 
 mod api;
 mod flags;
 mod json;
 mod library;
 mod reexports;
+mod removals;
 mod upgrade;
 
 use std::fs;
@@ -19,14 +20,9 @@ use crate::case::Case;
 use crate::scratch::cargo_in;
 use crate::step::{root, step, succeed, target};
 
-/// The version and commit of each release. Later ones support their interfaces and stored data.
-const RELEASES: [(&str, &str); 5] = [
-    ("0.1.0", "4ab4841"),
-    ("0.1.1", "db4b96c"),
-    ("0.1.2", "48033233"),
-    ("0.1.3", "4a9a00e3"),
-    ("0.1.4", "d33b4485"),
-];
+/// The version and commit of the last release. Older ones upgrade through it, and the `old_releases`
+/// tests open their stored data.
+const LAST_RELEASE: (&str, &str) = ("0.1.5", "1029f77a");
 
 /// Flags of `cargo xtask compat`.
 #[derive(clap::Args)]
@@ -34,17 +30,17 @@ pub(crate) struct Options {
     /// The parts to check.
     #[arg(value_enum, default_values = ["flags", "json", "upgrade", "library", "api"])]
     parts: Vec<Part>,
-    /// The version or commit to compare with [default: every release].
-    #[arg(long, value_name = "VERSION|COMMIT", required_if_eq("parts", "kafka-plan"))]
-    baseline: Option<String>,
-    /// A binary of the baseline, to use instead of building one. The default baseline is then 0.1.0.
+    /// The version or commit to compare with.
+    #[arg(long, value_name = "VERSION|COMMIT", default_value = LAST_RELEASE.0)]
+    baseline: String,
+    /// A binary of the baseline, to use instead of building one.
     #[arg(long, value_name = "PATH")]
     baseline_binary: Option<PathBuf>,
     /// For flags and json: use the baseline's recording in testdata, instead of its binary.
-    #[arg(long, requires = "baseline", conflicts_with = "baseline_binary")]
+    #[arg(long, conflicts_with = "baseline_binary")]
     recorded: bool,
     /// For flags and json: write that recording.
-    #[arg(long, requires = "baseline", conflicts_with = "recorded")]
+    #[arg(long, conflicts_with = "recorded")]
     record: bool,
 }
 
@@ -56,11 +52,11 @@ enum Part {
     Json,
     /// Data directories, and a rolling upgrade and downgrade under load.
     Upgrade,
-    /// The same while real brokers are drained. It needs Java, and a baseline from 0.1.3 on.
+    /// The same while real brokers are drained. It needs Java.
     KafkaPlan,
     /// A rolling upgrade of programs that embed the library, then a backup and a restore.
     Library,
-    /// The public Rust API, with cargo-semver-checks.
+    /// The Rust API of `quorate-node`, with cargo-semver-checks.
     Api,
 }
 
@@ -68,20 +64,11 @@ enum Part {
 type Record = fn(&Path, &Path, &Path) -> Result<()>;
 type Compare = fn(&Path, &Path, &Path) -> Result<String>;
 
-/// Runs the selected parts against each baseline, up to the first that fails.
+/// Runs the selected parts, up to the first that fails.
 pub(crate) fn run(options: &Options) -> Result<String> {
-    let baselines = match (&options.baseline, &options.baseline_binary) {
-        (Some(baseline), _) => vec![baseline.as_str()],
-        (None, Some(_)) => vec![RELEASES[0].0],
-        (None, None) => RELEASES.map(|(version, _)| version).into(),
-    };
-    let results = baselines.into_iter().map(|baseline| compare(options, baseline));
-    Ok(results.collect::<Result<Vec<_>>>()?.join("; "))
-}
-
-fn compare(options: &Options, baseline: &str) -> Result<String> {
-    let release = RELEASES.into_iter().find(|it| it.0 == baseline || it.1 == baseline);
-    let (name, commit) = release.unwrap_or((baseline, baseline));
+    let baseline = options.baseline.as_str();
+    let is_last_release = baseline == LAST_RELEASE.0 || baseline == LAST_RELEASE.1;
+    let (name, commit) = if is_last_release { LAST_RELEASE } else { (baseline, baseline) };
     let old = || match &options.baseline_binary {
         Some(path) => path.canonicalize().with_context(|| path.display().to_string()),
         None => build(&baseline_source(commit)?),
@@ -147,19 +134,4 @@ fn build(source: &Path) -> Result<PathBuf> {
     build.args(["build", "--quiet", "--locked", "--package", "quorate"]);
     succeed(build.args(["--config", "profile.dev.package.'*'.opt-level=0"]))?;
     Ok(output.join("debug/quorate"))
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_gate_and_the_release_compare_with_the_latest_release() {
-        let [.., (latest, _)] = super::RELEASES;
-        for (suite, parts) in
-            [("package", "flags json --recorded "), ("code", ""), ("cluster", "kafka-plan ")]
-        {
-            let command = format!("compat {parts}--baseline {latest}");
-            let mut checks = quorate_system_tests::checks::all();
-            assert!(checks.any(|it| it.suite == suite && it.command == command), "{command}");
-        }
-    }
 }

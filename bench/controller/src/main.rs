@@ -79,7 +79,7 @@ fn restart(
 ) -> Result<Controller> {
     files.open(snapshot)?.context("the snapshot is missing")?.check(&mut |_batch| ())?;
     let mut controller = leader::controller();
-    load_snapshot(files, snapshot, &mut controller)?;
+    load_snapshot(files, snapshot, &mut controller, || ())?;
     for bytes in log {
         let batch = CommittedBatch::new(Batch::parse(bytes)?.0).context("a control batch")?;
         if batch.base_offset() >= snapshot.offset {

@@ -27,18 +27,13 @@ pub struct BlockingConnection {
 
 impl BlockingConnection {
     /// See [`Connection::open`].
-    pub fn open(endpoint: &Endpoint, timeout: Duration) -> Result<BlockingConnection> {
-        BlockingConnection::open_with(&Connector::plaintext(), endpoint, timeout)
-    }
-
-    /// See [`Connection::open_with`].
-    pub fn open_with(
+    pub fn open(
         connector: &Connector,
         endpoint: &Endpoint,
         timeout: Duration,
     ) -> Result<BlockingConnection> {
         let runtime = runtime()?;
-        let connection = runtime.block_on(Connection::open_with(connector, endpoint, timeout))?;
+        let connection = runtime.block_on(Connection::open(connector, endpoint, timeout))?;
         Ok(BlockingConnection { connection, runtime })
     }
 

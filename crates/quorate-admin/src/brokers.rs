@@ -98,7 +98,6 @@ impl Admin {
 
     /// Returns whether the controllers have this cluster id. Under Java, that needs CLUSTER_ACTION,
     /// like reading the metadata log. Its DescribeCluster would need ALTER.
-    #[doc(hidden)]
     pub async fn has_cluster_id(&self, cluster_id: &str) -> Result<bool> {
         let mut watch = Watch::new(self);
         loop {
@@ -126,7 +125,6 @@ impl Admin {
 
     /// Returns those of `brokers` that do not fetch metadata during this call, which takes up to
     /// three seconds. A dead broker can stay unfenced and in its ISRs for a whole session.
-    #[doc(hidden)]
     pub async fn silent_brokers(&self, mut brokers: Vec<i32>) -> Result<Vec<i32>> {
         let mut quorum = self.leader().await?;
         let mut leader = self.open_leader(&quorum, WRITE_TIMEOUT).await?.connection;
@@ -284,7 +282,7 @@ impl Admin {
     }
 
     async fn open_leader(&self, quorum: &QuorumDescription, timeout: Duration) -> Result<Leader> {
-        let connection = Connection::open_with(&self.connector, &quorum.endpoint, timeout).await?;
+        let connection = Connection::open(&self.connector, &quorum.endpoint, timeout).await?;
         Ok(Leader { id: quorum.partition.leader_id, connection })
     }
 
@@ -305,7 +303,7 @@ impl Admin {
             });
             let connection = match reached {
                 Some(node) => {
-                    Connection::open_with(&self.connector, &node.endpoint, READ_TIMEOUT).await.ok()
+                    Connection::open(&self.connector, &node.endpoint, READ_TIMEOUT).await.ok()
                 }
                 None => None,
             };

@@ -51,7 +51,6 @@ pub struct ClusterCounts {
 
 impl Admin {
     /// Compares the settings of the voters in `survey`, and asks the leader about brokers and topics.
-    #[doc(hidden)]
     pub async fn examine_cluster(
         &self,
         survey: &Survey,
@@ -64,7 +63,7 @@ impl Admin {
         match self.brokers_once(leader, READ_TIMEOUT).await {
             Ok(view) => report.add_view(survey, leader, view),
             Err(error) if error.kind() == ErrorKind::Unsupported => {
-                let opened = Connection::open_with(&self.connector, &leader.endpoint, READ_TIMEOUT);
+                let opened = Connection::open(&self.connector, &leader.endpoint, READ_TIMEOUT);
                 // A quorum that runs another state machine has neither brokers nor these settings.
                 if opened
                     .await
@@ -90,7 +89,6 @@ impl Admin {
     ///
     /// # Errors
     /// A node has refused this client.
-    #[doc(hidden)]
     pub async fn inspect(&self) -> Result<Inspection> {
         let (survey, leader) = Survey::run(&self.connector, &self.bootstrap, None).await;
         match survey.denial() {

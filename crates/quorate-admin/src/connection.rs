@@ -45,17 +45,12 @@ pub(crate) async fn send_with<Q: Request>(
     request: &Q,
     timeout: Duration,
 ) -> Result<Q::Response> {
-    Connection::open_with(connector, endpoint, timeout).await?.send(request).await
+    Connection::open(connector, endpoint, timeout).await?.send(request).await
 }
 
 impl Connection {
     /// Connects and negotiates versions. `timeout` applies to this call and to each request.
-    pub async fn open(endpoint: &Endpoint, timeout: Duration) -> Result<Connection> {
-        Connection::open_with(&Connector::plaintext(), endpoint, timeout).await
-    }
-
-    /// Like [`Connection::open`], with the security protocol and credentials of `connector`.
-    pub async fn open_with(
+    pub async fn open(
         connector: &Connector,
         endpoint: &Endpoint,
         timeout: Duration,
@@ -69,7 +64,7 @@ impl Connection {
         client_id: &str,
         timeout: Duration,
     ) -> Result<Connection> {
-        Ok(Connection(Client::connect_with(connector, endpoint, client_id, timeout).await?))
+        Ok(Connection(Client::connect(connector, endpoint, client_id, timeout).await?))
     }
 
     /// Returns the API versions and features that the node supports.

@@ -52,7 +52,7 @@ impl Admin {
             };
             let attempt = async {
                 let mut connection =
-                    Connection::open_with(&self.connector, &endpoint, WRITE_TIMEOUT).await?;
+                    Connection::open(&self.connector, &endpoint, WRITE_TIMEOUT).await?;
                 was_sent = true;
                 lost.retain(|other| *other == endpoint);
                 lost.push(endpoint.clone());

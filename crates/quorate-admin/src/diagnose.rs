@@ -40,7 +40,6 @@ pub struct Diagnosis {
 
 impl Diagnosis {
     /// Returns the evidence behind the causes, to which a command can add that of further checks.
-    #[doc(hidden)]
     pub fn evidence(&self) -> Evidence<'_> {
         let mut evidence = Evidence::new(&self.survey, self.leader.as_ref());
         evidence.cluster = self.cluster.clone();
@@ -88,7 +87,7 @@ impl Admin {
             let (connector, endpoint) = (self.connector.clone(), endpoint.clone());
             probes.spawn(async move {
                 let probe = async {
-                    let opened = Connection::open_with(&connector, &endpoint, WRITE_TIMEOUT);
+                    let opened = Connection::open(&connector, &endpoint, WRITE_TIMEOUT);
                     opened.await?.send_extension(&ExtensionRequest::ProbePeers).await
                 };
                 let response = probe.await;

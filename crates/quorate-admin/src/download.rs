@@ -53,9 +53,9 @@ pub fn from_leader<T, E: From<Error>>(
 }
 
 /// The node whose log a backup copies.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
+    /// The leader of the quorum.
     Leader,
     /// The node at the client's first address. It serves its own copy only if it has met another
     /// history.
@@ -126,7 +126,7 @@ impl Download {
                 .next("`quorate quorum describe` shows whether a majority is running"));
         }
         let connection =
-            BlockingConnection::open_with(admin.connector(), &leader.endpoint, REQUEST_TIMEOUT)?;
+            BlockingConnection::open(admin.connector(), &leader.endpoint, REQUEST_TIMEOUT)?;
         let epoch = leader.partition.leader_epoch;
         Ok(Download { connection, epoch, reader: ANONYMOUS, is_transient: false })
     }
@@ -135,8 +135,7 @@ impl Download {
         let Some(endpoint) = admin.bootstrap.first() else {
             return Err(ErrorKind::NoLeader.error("the client has no address"));
         };
-        let connection =
-            BlockingConnection::open_with(admin.connector(), endpoint, REQUEST_TIMEOUT)?;
+        let connection = BlockingConnection::open(admin.connector(), endpoint, REQUEST_TIMEOUT)?;
         // Every node that does not serve its own copy rejects epoch 0, even a leader.
         let reader = OWN_COPY_READER.0;
         let mut download = Download { connection, epoch: 0, reader, is_transient: false };

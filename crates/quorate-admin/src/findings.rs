@@ -116,7 +116,7 @@ impl Survey {
     ///
     /// A minority of stopped or lagging voters is no finding, nor is a node that only this client
     /// cannot reach, a weak security setting, low disk space, or a problem with a certificate, a
-    /// revocation list or a spare; [`Survey::causes`] reports these. Kafka nodes report no alarms,
+    /// revocation list or a spare; [`assess`] reports these. Kafka nodes report no alarms,
     /// so stuck voters and copies go unnoticed under a Kafka leader.
     pub fn findings(&self, leader: Option<&QuorumDescription>) -> Vec<Finding> {
         assess(&Evidence::new(self, leader)).findings
@@ -232,14 +232,7 @@ pub(crate) fn impaired_voters<'a>(
 
 /// Returns the alarms that a node reports.
 fn reported(view: &DescribeReplicaResponse) -> Vec<Finding> {
-    let Some(diagnostics) = view.diagnostics() else {
-        // Quorate 0.1.0 reports only an integrity fault.
-        let id = view.node_id;
-        let faults = view.integrity_fault.iter().map(|fault| format!("node {id}: {fault}"));
-        return faults
-            .map(|text| Finding::reported(FindingKind::IntegrityFault, id, &text))
-            .collect();
-    };
+    let diagnostics = view.diagnostics().unwrap_or_default();
     diagnostics.alarms.iter().map(described).collect()
 }
 

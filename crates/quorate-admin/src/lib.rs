@@ -28,15 +28,11 @@ mod cluster;
 mod connection;
 mod controller;
 mod diagnose;
-#[doc(hidden)]
 pub mod download;
 mod error;
-#[doc(hidden)]
 pub mod existence;
 mod findings;
-#[doc(hidden)]
 pub mod log_dirs;
-#[doc(hidden)]
 pub mod log_ends;
 mod pool;
 mod quorum;
@@ -50,12 +46,10 @@ mod voters;
 mod watch;
 
 pub use admin::{Admin, Progress};
-#[doc(hidden)]
 pub use assessment::{Assessment, Evidence, Inspection, Verdict, assess};
 pub use blocking::{BlockingConnection, block_on};
 pub use brokers::{BrokerList, Demotion, Promotion};
 pub use change::{Proposal, VoterChange, VoterPlan};
-#[doc(hidden)]
 pub use cluster::{ClusterCounts, ClusterReport};
 pub use connection::{Connection, send};
 pub use controller::ControllerResponse;
@@ -66,7 +60,7 @@ pub use quorate_core::Endpoint;
 pub use quorate_network::Connector;
 pub use quorum::QuorumDescription;
 pub use reassign::{Cancellation, ReassignmentPlan};
-pub use snapshot::{CreatedSnapshot, create_snapshot, create_snapshot_with};
+pub use snapshot::{CreatedSnapshot, create_snapshot};
 pub use survey::{ReachableNode, Survey, UnreachableNode};
 pub use transfer::Transfer;
 pub use upgrade::Upgrade;

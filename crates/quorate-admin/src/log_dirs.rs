@@ -60,7 +60,7 @@ pub async fn brokers(
 /// Returns the voters' addresses, for which a broker asks the leader.
 pub async fn controllers(connector: &Connector, brokers: &[Endpoint]) -> Result<Vec<Endpoint>> {
     let ask = async |endpoint| {
-        let mut connection = Connection::open_with(connector, endpoint, TIMEOUT / 3).await?;
+        let mut connection = Connection::open(connector, endpoint, TIMEOUT / 3).await?;
         if !connection.is_broker() {
             return Ok(brokers.to_vec());
         }
@@ -89,7 +89,7 @@ pub async fn reach_any(connector: &Connector, endpoints: &[Endpoint]) -> Result<
         let endpoint = endpoint.clone();
         let connector = connector.clone();
         attempts.spawn(async move {
-            Connection::open_with(&connector, &endpoint, 2 * READ_TIMEOUT).await.map(drop)
+            Connection::open(&connector, &endpoint, 2 * READ_TIMEOUT).await.map(drop)
         });
     }
     let mut failure = None;
@@ -170,7 +170,7 @@ async fn connect_at(
     cluster_id: &str,
     timeout: Duration,
 ) -> Result<Connection> {
-    let mut connection = Connection::open_with(connector, endpoint, timeout).await?;
+    let mut connection = Connection::open(connector, endpoint, timeout).await?;
     let response = connection.send(&DescribeClusterRequest::default()).await?;
     check(endpoint, response.error_code)?;
     if response.cluster_id != cluster_id {
@@ -209,8 +209,7 @@ pub fn resumes_retention(connection: &Connection) -> bool {
 
 /// Asks a broker for its disks. It needs DESCRIBE on the cluster.
 pub async fn describe(connection: &mut Connection) -> Result<DescribeLogDirsResponse> {
-    let mut request = DescribeLogDirsRequest::default();
-    request.topics = None;
+    let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
     let version = connection.versions().of(DESCRIBE.0).map_or(4, |(_, newest)| newest.clamp(4, 5));
     let response: DescribeLogDirsResponse =
         connection.send_to_broker(DESCRIBE, version, &request).await?;

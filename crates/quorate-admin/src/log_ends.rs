@@ -152,8 +152,7 @@ async fn look_up(
     connection: &mut Connection,
     partitions: &[Name],
 ) -> Result<BTreeMap<Name, ListOffsetsPartitionResponse>> {
-    let mut request = ListOffsetsRequest::default();
-    request.replica_id = ANY_REPLICA;
+    let mut request = ListOffsetsRequest { replica_id: ANY_REPLICA, ..Default::default() };
     for own in partitions.chunk_by(|a, b| a.0 == b.0) {
         let mut topic = ListOffsetsTopic::default();
         topic.name.clone_from(&own[0].0);

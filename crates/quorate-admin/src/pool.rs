@@ -7,7 +7,6 @@ use crate::error::printable;
 
 impl Survey {
     /// Returns the voter pool of this leader, if it has one. Its text is safe to print.
-    #[doc(hidden)]
     pub fn voter_pool(&self, leader: i32) -> Option<DescribedPool> {
         let mut views = self.views().filter(|(_, view)| view.node_id == leader);
         let mut pool = views.find_map(|(_, view)| view.diagnostics()?.pool)?;

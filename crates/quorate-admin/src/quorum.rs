@@ -78,7 +78,7 @@ impl QuorumDescription {
             sleep(CONFIRMATION_INTERVAL).await;
             watched = started.elapsed().saturating_sub(MAX_FETCH_WAIT);
             if connection.is_none() {
-                let opened = Connection::open_with(&survey.connector, &self.endpoint, READ_TIMEOUT);
+                let opened = Connection::open(&survey.connector, &self.endpoint, READ_TIMEOUT);
                 connection = opened.await.ok();
             }
             let Some(connection) = &mut connection else { break };

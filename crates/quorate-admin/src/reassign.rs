@@ -1,9 +1,8 @@
 //! Moving a quorum to a target voter set, one change at a time.
 //!
-//! A Quorate leader commits the target and takes the steps itself, and its successors continue. An
-//! older release keeps the target in memory, so the client sends it again to such a leader and to
-//! its successor. With a Java leader the client takes each step. It also adds Java observers, which
-//! do not tell the leader their address.
+//! A Quorate leader commits the target and takes the steps itself, and its successors continue. With
+//! a Java leader the client takes each step. It also adds Java observers, which do not tell the
+//! leader their address.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +10,7 @@ use quorate_core::NodeId;
 use quorate_core::message::{Changed, ErrorCode};
 use quorate_core::reassignment::{Step, plan};
 use quorate_core::wording::term;
-use quorate_rpc::alter_quorum::{replicates_target, request_out, response_in};
+use quorate_rpc::alter_quorum::{request_out, response_in};
 
 use crate::connection::{WRITE_TIMEOUT, send_with};
 use crate::error::printable;
@@ -39,29 +38,6 @@ pub struct Cancellation {
     pub target: Option<Vec<i32>>,
     /// The voters afterwards.
     pub voters: Voters,
-}
-
-/// A leader that has accepted the target.
-#[derive(Clone, Copy, Debug)]
-struct Accepted {
-    epoch: i32,
-    is_replicated: bool,
-}
-
-impl Accepted {
-    fn by(quorum: &Quorum) -> Accepted {
-        Accepted {
-            epoch: quorum.description.partition.leader_epoch,
-            is_replicated: quorum.changes().is_some_and(replicates_target),
-        }
-    }
-
-    /// Returns whether the current leader has the target unless it was cancelled. Sending the
-    /// target to that leader again could undo the cancellation.
-    fn covers(self, quorum: &Quorum) -> bool {
-        let current = Accepted::by(quorum);
-        current.epoch == self.epoch || current.is_replicated && self.is_replicated
-    }
 }
 
 impl Admin {
@@ -151,7 +127,9 @@ impl ReassignmentPlan {
     pub async fn run(self) -> Result<()> {
         let ReassignmentPlan { target, mut before, mut watch, .. } = self;
         let mut commit = CommitCheck::default();
-        let mut accepted: Option<Accepted> = None;
+        // The epoch of the leader that has accepted the target. Its successors have the target unless
+        // it was cancelled, so sending it again could undo a cancellation.
+        let mut accepted_in: Option<i32> = None;
         loop {
             let quorum = watch.poll_confirmed().await?;
             let voters = quorum.description.voters();
@@ -160,11 +138,12 @@ impl ReassignmentPlan {
             }
             before = voters;
             let steps = remaining_steps(&quorum, &target);
-            if accepted.is_some_and(|it| it.epoch > quorum.description.partition.leader_epoch) {
+            let epoch = quorum.description.partition.leader_epoch;
+            if accepted_in.is_some_and(|accepted_in| accepted_in > epoch) {
                 watch.wait(not_yet(NEW_LEADER)).await?;
                 continue;
             }
-            let is_accepted = accepted.is_some_and(|it| it.covers(&quorum));
+            let is_accepted = accepted_in.is_some();
             let Some(first) = steps.first() else {
                 // An older target would move the voters away again.
                 let has_target = quorum.target().is_some();
@@ -175,7 +154,7 @@ impl ReassignmentPlan {
                     && !is_accepted
                     && set_target(Some(&target), &quorum, &mut watch).await?
                 {
-                    accepted = Some(Accepted::by(&quorum));
+                    accepted_in = Some(epoch);
                 }
                 watch.wait(not_yet("the last step is not committed yet")).await?;
                 continue;
@@ -183,7 +162,7 @@ impl ReassignmentPlan {
             commit = CommitCheck::default();
             if quorum.leader_view().is_none() {
                 // A Java leader has cancelled the replicated target.
-                accepted = None;
+                accepted_in = None;
                 // Add new voters in the order in which they start.
                 let is_ready = |s: &&Step| matches!(s, Step::Add(id) if is_observing(&quorum, *id));
                 let change = match steps.iter().find(is_ready).unwrap_or(first) {
@@ -218,7 +197,7 @@ impl ReassignmentPlan {
                 let reason = changes.waits_for.as_deref().or(changes.under_way.as_deref());
                 watch.wait(not_yet(reason.unwrap_or("the next step is about to start"))).await?;
             } else if set_target(Some(&target), &quorum, &mut watch).await? {
-                accepted = Some(Accepted::by(&quorum));
+                accepted_in = Some(epoch);
             }
         }
     }

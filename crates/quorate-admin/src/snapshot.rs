@@ -40,16 +40,6 @@ pub struct CreatedSnapshot {
 /// If the node rejects the request, [`Error::snapshot_response`] has the reason. After a timeout
 /// the node continues to write the snapshot.
 pub async fn create_snapshot(
-    endpoint: &Endpoint,
-    timeout: Duration,
-    interval: Duration,
-    progress: impl FnMut(&SnapshotAnswer, Duration),
-) -> Result<CreatedSnapshot> {
-    create_snapshot_with(&Connector::plaintext(), endpoint, timeout, interval, progress).await
-}
-
-/// Like [`create_snapshot`], with the security protocol and credentials of `connector`.
-pub async fn create_snapshot_with(
     connector: &Connector,
     endpoint: &Endpoint,
     timeout: Duration,
@@ -59,7 +49,7 @@ pub async fn create_snapshot_with(
     let started = Instant::now();
     let request_timeout = interval.saturating_add(WRITE_TIMEOUT).min(timeout);
     let mut connection =
-        Connection::open_with(connector, endpoint, request_timeout).await.map_err(advise)?;
+        Connection::open(connector, endpoint, request_timeout).await.map_err(advise)?;
     if connection.is_broker() {
         return Err(Error::broker(endpoint));
     }

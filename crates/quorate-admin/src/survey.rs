@@ -53,7 +53,6 @@ pub struct ReachableNode {
 
 impl ReachableNode {
     /// Returns whether the node was contacted at this endpoint, or at one of its name's addresses.
-    #[doc(hidden)]
     pub fn is_at(&self, endpoint: &Endpoint) -> bool {
         self.endpoint == *endpoint || addresses::name_of(&self.endpoint) == *endpoint
     }
@@ -99,7 +98,7 @@ async fn ask(
     endpoint: &Endpoint,
     forwarded: &mut Option<QuorumDescription>,
 ) -> Result<DescribeReplicaResponse, Error> {
-    let mut connection = Connection::open_with(connector, endpoint, READ_TIMEOUT).await?;
+    let mut connection = Connection::open(connector, endpoint, READ_TIMEOUT).await?;
     if connection.is_broker() {
         *forwarded = connection.describe_quorum().await.ok().flatten();
         return Err(Error::broker(endpoint));
@@ -107,9 +106,13 @@ async fn ask(
     connection.describe_replica().await.and_then(accepted)
 }
 
-/// A response with an error, such as the authorizer's, describes no replica.
+/// A response with an error, such as the authorizer's, describes no replica. One without
+/// diagnostics must not pass for that of a node without alarms.
 fn accepted(view: DescribeReplicaResponse) -> Result<DescribeReplicaResponse, Error> {
     match ErrorCode(view.error_code) {
+        ErrorCode::NONE if view.diagnostics().is_none() => Err(ErrorKind::Unsupported
+            .error(format!("node {} does not report its alarms", view.node_id))
+            .next("if it runs an older release, upgrade it by the steps in the changelog")),
         ErrorCode::NONE => Ok(view),
         error @ ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Err(Error::unauthorized(format!(
             "DescribeReplica failed with {error}; see the node's log"
@@ -405,7 +408,7 @@ impl Survey {
         loop {
             let endpoint = candidates.iter().find(|endpoint| !tried.contains(endpoint))?.clone();
             if let Ok(mut connection) =
-                Connection::open_with(&self.connector, &endpoint, READ_TIMEOUT).await
+                Connection::open(&self.connector, &endpoint, READ_TIMEOUT).await
             {
                 match connection.describe_quorum().await {
                     Ok(Some(description)) => return Some(description),

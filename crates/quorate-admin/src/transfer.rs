@@ -84,7 +84,7 @@ impl Admin {
     ) -> Result<std::result::Result<Transferred, TransferError>> {
         let timeout = self.timeout.clamp(MIN_TIMEOUT, MAX_TRANSFER_TIMEOUT);
         let wait = timeout + ELECTION_WAIT + READ_TIMEOUT;
-        let mut connection = Connection::open_with(&self.connector, leader, wait).await?;
+        let mut connection = Connection::open(&self.connector, leader, wait).await?;
         let request = ExtensionRequest::TransferLeader { to: NodeId(to), timeout };
         match connection.send_extension(&request).await? {
             ExtensionResponse::TransferLeader(result) => Ok(result),
@@ -133,7 +133,7 @@ fn explain(error: &TransferError, leader: i32, to: i32) -> Error {
         TransferError::Unsupported => (
             ErrorKind::Unsupported,
             format!(
-                "leader {leader} is a Java controller or Quorate 0.1.0, and cannot transfer \
+                "leader {leader} is a Java controller or an older release, and cannot transfer \
                  its leadership"
             ),
             RESTART_LEADER,

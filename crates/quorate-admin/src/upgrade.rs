@@ -84,7 +84,7 @@ async fn attempt(
 }
 
 async fn request(connector: &Connector, validate_only: bool, leader: &Endpoint) -> Result<Changed> {
-    let mut connection = Connection::open_with(connector, leader, WRITE_TIMEOUT).await?;
+    let mut connection = Connection::open(connector, leader, WRITE_TIMEOUT).await?;
     // Kafka 4.0 treats kraft.version like any feature: it reports success and the voters stay
     // static.
     let levels = connection.versions().feature("metadata.version");

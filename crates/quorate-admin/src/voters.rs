@@ -18,7 +18,6 @@ pub struct Voters(
 
 impl Voters {
     /// Creates a set from each voter's id and the time since its last Fetch, if it has sent one.
-    #[doc(hidden)]
     pub fn from_fetches(fetches: impl IntoIterator<Item = (i32, Option<Duration>)>) -> Voters {
         let is_live = |silence: Option<Duration>| silence.is_some_and(|age| age <= MAX_SILENCE);
         Voters(fetches.into_iter().map(|(id, silence)| (id, is_live(silence))).collect(), None)

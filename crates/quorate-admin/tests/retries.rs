@@ -10,7 +10,7 @@ use quorate_wire::frame::encode_response;
 use quorate_wire::message::{
     AlterQuorumRequest, AlterQuorumResponse, ApiKey, ApiVersion, ApiVersionsResponse,
     CreateTopicsRequest, CreateTopicsResponse, DescribeQuorumResponse, DescribeQuorumResponseTopic,
-    DescribeReplicaResponse, RequestHeader,
+    DescribeReplicaResponse, ReplicaDiagnostics, RequestHeader,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -26,7 +26,7 @@ async fn serve(listener: TcpListener, mut edit: impl FnMut(&mut Vec<u8>)) {
     let topic =
         DescribeQuorumResponseTopic { partitions: vec![Default::default()], ..Default::default() };
     let quorum = DescribeQuorumResponse { topics: vec![topic], ..Default::default() };
-    let view = DescribeReplicaResponse {
+    let mut view = DescribeReplicaResponse {
         cluster_id: "fake".to_owned(),
         node_id: 0,
         leader_id: 0,
@@ -34,6 +34,8 @@ async fn serve(listener: TcpListener, mut edit: impl FnMut(&mut Vec<u8>)) {
         changes: Some(Default::default()),
         ..Default::default()
     };
+    view.unknown
+        .push(ReplicaDiagnostics::TAG, quorate_rpc::diagnostics::encode(Vec::new(), []).unwrap());
     loop {
         let (mut stream, _) = listener.accept().await.unwrap();
         while let Ok(size) = stream.read_u32().await {
@@ -120,6 +122,8 @@ async fn a_snapshot_request_to_a_silent_node_ends_with_its_timeout() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = Endpoint::new("127.0.0.1", silent.local_addr().unwrap().port());
     let (timeout, start) = (Duration::from_secs(1), tokio::time::Instant::now());
-    create_snapshot(&endpoint, timeout, timeout * 5, |_, _| {}).await.unwrap_err();
+    create_snapshot(&Connector::plaintext(), &endpoint, timeout, timeout * 5, |_, _| {})
+        .await
+        .unwrap_err();
     assert!(start.elapsed() < timeout * 2, "{:?}", start.elapsed());
 }

@@ -2,7 +2,7 @@
 
 /// An invalid layout, or one that cannot be made to follow the rules.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
+#[allow(missing_docs)] // The messages explain the fields.
 pub enum Error {
     /// The layout is malformed, inconsistent or too large.
     #[error("invalid layout: {0}")]

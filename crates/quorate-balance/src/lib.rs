@@ -1,7 +1,8 @@
+//! **Internal to Quorate: do not depend on this crate.** Any release may change it.
+//!
 //! Plans partition moves: [`plan`] is a pure function from a [`Layout`] to a [`Plan`].
 //!
-//! **This crate is internal to Quorate, and outside its API promise.** Any release may change it.
-//! The JSON formats do stay compatible.
+//! The JSON formats stay compatible.
 //!
 //! # Rules
 //!
@@ -44,8 +45,6 @@
 //! Fitting partitions on almost full disks is bin packing, so the planner can miss a solution.
 //! Large partitions can also wait for each other's space there. Rule 3 then overrides rule 5: the
 //! plan has only moves that can be ordered, and a second plan may continue from its result.
-
-#![doc(hidden)]
 
 mod cluster;
 mod error;

@@ -67,17 +67,11 @@ static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
                 .limit(describe_brokers::MAX_REQUEST_BYTES),
             handle: Box::new(describe_brokers::handle),
             encode_error: describe_brokers::encode_error,
-            is_built: true,
             is_direct: true,
             is_forwardable: false,
         },
     ]
 });
-
-/// Lists the APIs that the controller advertises but only responds to with an error, by key.
-pub fn unimplemented_apis() -> Vec<ApiKey> {
-    ROUTES.iter().filter(|route| !route.is_built).map(|route| route.spec.api).collect()
-}
 
 /// Lists the APIs that the listener routes to the controller.
 pub(crate) fn specs() -> Vec<ApiSpec> {
@@ -116,7 +110,6 @@ struct Route {
     spec: ApiSpec,
     handle: Handler,
     encode_error: fn(&ServiceRequest, &ApiError) -> Option<Bytes>,
-    is_built: bool,
     is_direct: bool,
     is_forwardable: bool,
 }
@@ -133,7 +126,6 @@ impl Route {
                 }
             }),
             encode_error: R::encode_error,
-            is_built: true,
             is_direct: true,
             is_forwardable: false,
         }
@@ -187,6 +179,5 @@ fn raft<R: Api>() -> Route {
 
 /// An API that a Java controller advertises, but always fails on a listener without SASL.
 fn refused<R: Api>(error: ApiError) -> Route {
-    let route = Route::new(move |_, turn, it: Responder<R>| it.reply.fail(turn.cx, &error));
-    Route { is_built: false, ..route }
+    Route::new(move |_, turn, responder: Responder<R>| responder.reply.fail(turn.cx, &error))
 }

@@ -56,21 +56,16 @@ pub struct ControllerConfig {
     /// requests are handled between steps, so larger steps delay them for longer.
     pub step_partitions: usize,
     /// The most partitions that a broker's change of state updates in one batch instead of in steps.
-    #[doc(hidden)]
     pub atomic_partitions: usize,
     /// The time that a replica gets before it replaces a working leader, if it has joined an ISR
     /// that was below its minimum. Brokers drop it within 1.5 times `replica.lag.time.max.ms`.
-    #[doc(hidden)]
     pub catch_up_time: Duration,
     /// For the simulator: divides the fixed waits of ten seconds or more, and the leaderships in one
     /// step of a rebalance. One simulated partition then stands for this many real ones.
-    #[doc(hidden)]
     pub time_divisor: NonZeroU32,
     /// For the simulator: without this, a rebalance moves all leaderships at once, as in Kafka.
-    #[doc(hidden)]
     pub paces_rebalance: bool,
     /// For the simulator: without this, elections ignore the brokers' conditions, as in Kafka.
-    #[doc(hidden)]
     pub ranks_candidates: bool,
     /// The brokers' `replica.lag.time.max.ms`, as far as the controller's own file tells.
     pub(crate) replica_lag: Duration,

@@ -136,7 +136,6 @@ impl Controller {
 
     /// Sets a callback for a committed feature level above this node's range. It runs on the apply
     /// thread, and not before the node has caught up, because a later record may lower the level.
-    #[doc(hidden)]
     pub fn on_unsupported_level(
         &mut self,
         callback: impl FnOnce(UnsupportedLevel) + Send + 'static,
@@ -150,7 +149,6 @@ impl Controller {
     }
 
     /// Lets the controller fence brokers before their sessions end, unless that is turned off.
-    #[doc(hidden)]
     pub fn set_broker_monitor(&mut self, monitor: Box<dyn BrokerMonitor>) {
         let (early, session) = (&self.config.early_fencing, self.config.broker_session_timeout);
         if early.silence_timeout.is_some_and(|timeout| !early.is_enabled || timeout >= session) {
@@ -163,19 +161,16 @@ impl Controller {
     }
 
     /// Sets a function that runs long computations on another thread. By default, they block.
-    #[doc(hidden)]
     pub fn set_worker(&mut self, worker: crate::balance::Worker) {
         self.requests.worker = Some(worker);
     }
 
     /// Lets plans and healing read the brokers' disks. By default, they count as unreadable.
-    #[doc(hidden)]
     pub fn set_disk_reader(&mut self, reader: crate::balance::DiskReader) {
         self.requests.disk_reader = Some(reader);
     }
 
     /// Sets a function that returns the listeners' new rejections. It must not block.
-    #[doc(hidden)]
     pub fn set_rejection_source(
         &mut self,
         source: impl FnMut() -> Vec<DescribedRejection> + Send + 'static,
@@ -200,7 +195,6 @@ impl Controller {
     }
 
     /// Returns the reason why this node would not become active after it has replayed `image`.
-    #[doc(hidden)]
     pub fn check_activation(&self, image: &MetadataImage) -> Result<(), String> {
         self.activation.check(image)
     }

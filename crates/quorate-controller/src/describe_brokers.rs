@@ -51,8 +51,7 @@ pub(crate) fn respond(role: &mut Role, turn: &mut Turn<'_, '_>, (reply, only): W
 }
 
 pub(crate) fn encode_error(request: &ServiceRequest, error: &ApiError) -> Option<Bytes> {
-    let mut response = DescribeBrokersResponse::default();
-    response.error_code = error.code;
+    let response = DescribeBrokersResponse { error_code: error.code, ..Default::default() };
     request.response_format().encode(&response).ok()
 }
 
@@ -112,17 +111,19 @@ fn describe_wait_for_sessions(turn: &Turn<'_, '_>) -> Option<String> {
 }
 
 fn broker(active: &Active, turn: &Turn<'_, '_>, view: &BrokerOverview) -> DescribedBroker {
-    let mut described = DescribedBroker::default();
-    described.broker_id = view.id;
-    described.is_fenced = view.is_fenced;
-    described.in_controlled_shutdown = view.in_controlled_shutdown;
-    described.is_demoted = view.is_demoted;
-    described.is_probed = view.is_probed;
-    described.leaderships = count(view.led_partitions);
-    described.critical = turn.requests.census.broker(view.id).map(|it| it.critical.clone());
-    described.replicas = view.replicas.map_or(-1, count);
-    described.condition = view.condition.name().to_owned();
-    described.is_draining = view.is_draining;
+    let mut described = DescribedBroker {
+        broker_id: view.id,
+        is_fenced: view.is_fenced,
+        in_controlled_shutdown: view.in_controlled_shutdown,
+        is_demoted: view.is_demoted,
+        is_probed: view.is_probed,
+        leaderships: count(view.led_partitions),
+        critical: turn.requests.census.broker(view.id).map(|it| it.critical.clone()),
+        replicas: view.replicas.map_or(-1, count),
+        condition: view.condition.name().to_owned(),
+        is_draining: view.is_draining,
+        ..Default::default()
+    };
     // The overview has only the beginning of a long rack.
     let rack = turn.latest().broker(view.id).and_then(|broker| broker.rack());
     described.rack = rack.unwrap_or_default().to_owned();
@@ -137,12 +138,13 @@ fn broker(active: &Active, turn: &Turn<'_, '_>, view: &BrokerOverview) -> Descri
 
 fn fencing(fencing: EarlyFencing) -> DescribedFencing {
     let millis = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
-    let mut described = DescribedFencing::default();
-    described.evidence = fencing.evidence.name().to_owned();
-    described.age_ms = millis(fencing.age);
-    described.was_false = fencing.was_false;
-    described.backoff_ms = millis(fencing.backoff);
-    described
+    DescribedFencing {
+        evidence: fencing.evidence.name().to_owned(),
+        age_ms: millis(fencing.age),
+        was_false: fencing.was_false,
+        backoff_ms: millis(fencing.backoff),
+        ..Default::default()
+    }
 }
 
 pub(crate) fn count(number: impl TryInto<i32>) -> i32 {

@@ -52,7 +52,6 @@ fn ranges(with_unstable: bool) -> impl Iterator<Item = (&'static str, RangeInclu
 
 /// A committed feature level above this node's range.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct UnsupportedLevel {
     /// Names the feature, its level and the supported range.
     pub reason: String,

@@ -204,11 +204,7 @@ fn add_broker(health: &mut ClusterHealth, id: i32, condition: Condition) {
 }
 
 fn alarm(kind: AlarmKind, node: i32, message: String) -> DescribedAlarm {
-    let mut alarm = DescribedAlarm::default();
-    alarm.code = kind.code().to_owned();
-    alarm.node_id = node;
-    alarm.message = message;
-    alarm
+    DescribedAlarm { code: kind.code().to_owned(), node_id: node, message, ..Default::default() }
 }
 
 /// Returns `TOPIC-INDEX`.

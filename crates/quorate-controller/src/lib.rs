@@ -1,3 +1,5 @@
+//! **Internal to Quorate: do not depend on this crate.** Any release may change it.
+//!
 //! Kafka's KRaft controller (KIP-631) as a [`Service`](quorate_driver::service::Service).
 //!
 //! Create a [`Controller`] from a [`ControllerConfig`], and run it on a node or in a
@@ -19,7 +21,6 @@ mod active;
 mod apis;
 mod audit;
 mod authorizer;
-#[doc(hidden)]
 pub mod balance;
 mod brokers;
 mod census;
@@ -35,7 +36,6 @@ mod features;
 mod hash_order;
 mod health;
 mod kafka3;
-#[doc(hidden)]
 pub mod monitor;
 mod overview;
 mod partitions;
@@ -46,31 +46,22 @@ mod quotas;
 mod records;
 mod request;
 mod scram;
-#[doc(hidden)]
 pub mod secrets;
 mod tokens;
 mod topics;
 mod turn;
-#[doc(hidden)]
 pub mod units;
 
-pub use apis::unimplemented_apis;
-#[doc(hidden)]
 pub use brokers::{Condition, Permission, format_registered};
 pub use brokers::{EarlyFencing, Evidence};
 pub use config::{ConfigError, ControllerConfig};
 pub use configs::Loggers;
-#[doc(hidden)]
 pub use configs::outdated::{OutdatedConfig, outdated_configs};
 pub use controller::{Controller, Statistics};
 pub use credentials::CredentialView;
-#[doc(hidden)]
 pub use features::UnsupportedLevel;
-#[doc(hidden)]
 pub use health::describe_metadata;
-#[doc(hidden)]
 pub use kafka3::has_only_kafka_3;
 pub use overview::{BrokerOverview, OfflinePartition, Overview};
-#[doc(hidden)]
 pub use partitions::is_replica_lost;
 pub use quorate_metadata::bootstrap::BootstrapError;

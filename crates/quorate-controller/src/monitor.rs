@@ -31,7 +31,6 @@ pub trait BrokerMonitor: Send {
 
 /// The listeners of one registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ProbeTarget {
     /// The offset of the registration record.
     pub registration: Offset,
@@ -41,7 +40,6 @@ pub struct ProbeTarget {
 
 /// The state of one broker, as this controller sees it.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Observation {
     /// The age of its oldest open connection to this controller.
     pub connected_for: Option<Duration>,

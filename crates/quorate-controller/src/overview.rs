@@ -30,7 +30,6 @@ const MAX_TEXT_CHARS: usize = 255;
 /// A bounded description of a controller's metadata and activity. On the active controller, the
 /// lists of brokers and partitions include changes that are not committed yet.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Overview {
     /// The role and the counts.
     pub statistics: Statistics,
@@ -38,7 +37,6 @@ pub struct Overview {
     /// first to be left out.
     pub brokers: Vec<BrokerOverview>,
     /// The number of fenced brokers that have no replicas and send no heartbeats.
-    #[doc(hidden)]
     pub retired_brokers: usize,
     /// The number of brokers that have started a controlled shutdown, fenced or not.
     pub brokers_in_controlled_shutdown: usize,
@@ -69,13 +67,11 @@ pub struct Overview {
     /// Those of them that proved to be alive before their sessions would have ended.
     pub false_fencings: u64,
     /// The faults of brokers and topics.
-    #[doc(hidden)]
     pub health: ClusterHealth,
 }
 
 /// A registered broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct BrokerOverview {
     /// The broker id.
     pub id: i32,
@@ -102,7 +98,6 @@ pub struct BrokerOverview {
     /// Its latest early fencing, if this controller did that and has been active since.
     pub early_fencing: Option<EarlyFencing>,
     /// Its condition, as far as this controller knows.
-    #[doc(hidden)]
     pub condition: Condition,
 }
 
@@ -136,7 +131,6 @@ impl BrokerOverview {
 
 /// A partition without a leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct OfflinePartition {
     /// The topic name.
     pub topic: String,

@@ -9,7 +9,6 @@ const SECOND: u128 = 1_000_000_000;
 
 /// The meaning of a bare number.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Unit {
     /// A size. K, M, G and T are decimal, and Ki, Mi, Gi and Ti are binary.
     Bytes,

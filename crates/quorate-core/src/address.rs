@@ -45,14 +45,12 @@ enum Doubt {
 impl Replica {
     /// On the leader, returns the address that a replica advertises, unless it is recorded already.
     /// Only Quorate nodes report it.
-    #[doc(hidden)]
     pub fn advertised_endpoint(&self, replica: ReplicaKey) -> Option<&Endpoint> {
         let Role::Leader(leader) = &self.role else { return None };
         leader.fetch_endpoints(replica, self.voters())?.get(&self.config.default_listener)
     }
 
     /// Whether this voter would return the leadership to this leader because of its address.
-    #[doc(hidden)]
     pub fn would_hand_back(&self, voter: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         self.doubt(leader, voter) > self.doubt(leader, self.config.node)

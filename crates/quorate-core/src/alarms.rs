@@ -3,7 +3,6 @@
 //! Most alarms are derived from the replica's state when they are read. The others record an
 //! incident, such as a misdirected request, and expire unless it is repeated.
 
-#[doc(hidden)]
 pub mod kinds;
 
 use alloc::collections::BTreeMap;
@@ -25,7 +24,6 @@ const MAX_INCIDENTS_OF_A_KIND: usize = 8;
 
 /// A condition that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Alarm {
     /// The class of the condition.
     pub kind: AlarmKind,
@@ -37,14 +35,12 @@ pub struct Alarm {
 
 impl Alarm {
     /// Creates an alarm about a condition that the replica cannot see.
-    #[doc(hidden)]
     pub fn new(kind: AlarmKind, node: NodeId, message: String) -> Alarm {
         Alarm { kind, node, message }
     }
 
     /// Splits a [`message`](Alarm::message) into the evidence and the next step, if it has one.
     /// DescribeReplica carries both in one string, so every release must keep this layout.
-    #[doc(hidden)]
     pub fn split(message: &str) -> Option<(&str, &str)> {
         message.split_once(". ")
     }

@@ -23,7 +23,7 @@ use crate::voters::VoterSet;
 
 /// Any input to a running replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
+#[allow(missing_docs)]
 pub enum Command {
     Step(Input),
     BeginRead,
@@ -53,7 +53,6 @@ pub enum Command {
     SnapshotVoters(Option<VoterSet>),
     /// The host of this epoch's leader has stopped, or has resumed, acknowledging packets. Repeat
     /// it while the host is silent, and follow it with a [`Tick`](Input::Tick).
-    #[doc(hidden)]
     LeaderHost {
         epoch: Epoch,
         is_silent: bool,
@@ -62,7 +61,7 @@ pub enum Command {
 
 /// The immediate result of a [`Command`]. All later effects are in the [`Output`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
+#[allow(missing_docs)]
 pub enum Reply {
     Done,
     /// The command does not apply to the replica's role or log.
@@ -74,7 +73,6 @@ pub enum Reply {
 
 impl Replica {
     /// Processes one command.
-    #[doc(hidden)]
     pub fn handle(&mut self, now: Instant, command: Command, output: &mut Output) -> Reply {
         match command {
             Command::Step(input) => self.step(now, input, output),
@@ -183,7 +181,6 @@ impl Replica {
     /// Supplies a batch to compare with the leader's. `read` returns the batch that contains an
     /// offset, and runs only if one is needed. Call this before the first step, and before each
     /// Fetch response.
-    #[doc(hidden)]
     pub fn load_last_batch(&mut self, read: impl FnOnce(Offset) -> Option<Bytes>) {
         let is_loaded = self.comparison().map_or(self.has_last_batch(), |it| it.batch.is_some());
         if let Some(record) = self.record_to_compare().filter(|_| !is_loaded) {
@@ -193,7 +190,6 @@ impl Replica {
 
     /// Supplies the voters in the first batch of a FetchSnapshot response. `read` runs only if they
     /// are needed. Call this before each such response.
-    #[doc(hidden)]
     pub fn load_snapshot_voters(&mut self, read: impl FnOnce() -> Option<VoterSet>) {
         if self.snapshot_to_check().is_some() {
             self.handle_untimed(Command::SnapshotVoters(read()));

@@ -22,6 +22,7 @@ pub use self::alarm::{FILE_NAME, RELEASE_VARIABLE};
 pub struct Contradiction {
     /// A random number, by which an operator releases this contradiction and no later one.
     pub id: u32,
+    /// The leader whose log differs.
     pub leader: NodeId,
     /// The contradiction is void once the log has grown beyond this end.
     pub log_end: OffsetAndEpoch,
@@ -63,14 +64,12 @@ enum Verdict {
 
 impl Replica {
     /// The contradiction that the driver must store, before any write of the same step.
-    #[doc(hidden)]
     pub fn contradiction(&self) -> Option<Contradiction> {
         self.dispute.stored
     }
 
     /// Whether this replica has evidence of another history, and so may have the only copy of its
     /// own.
-    #[doc(hidden)]
     pub fn knows_other_history(&self) -> bool {
         self.dispute.stored.is_some()
             || self.dispute.refusal.is_some()

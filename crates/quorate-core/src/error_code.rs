@@ -20,7 +20,7 @@ macro_rules! error_codes {
         }
 
         /// The same codes as numbers, for the fields of wire messages.
-        #[doc(hidden)]
+        #[allow(missing_docs)]
         pub mod code {
             $(pub const $name: i16 = $code;)*
         }

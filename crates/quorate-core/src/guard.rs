@@ -16,7 +16,6 @@ use crate::replica::Replica;
 
 /// A condition that restricts a replica. Several can be active at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum Guard {
     /// A write failed, so no further vote or record can become durable.
     StorageFailed,
@@ -116,7 +115,6 @@ impl Guard {
 
 impl Replica {
     /// The active guards, which are the reasons for all that this replica may not do.
-    #[doc(hidden)]
     pub fn guards(&self) -> impl Iterator<Item = Guard> {
         Guard::ALL.into_iter().filter(|guard| self.has_guard(|active| active == *guard))
     }
@@ -172,7 +170,6 @@ impl Replica {
     }
 
     /// Applies [`Permission::Read`].
-    #[doc(hidden)]
     pub fn may_read(&self) -> bool {
         self.may(Permission::Read)
     }

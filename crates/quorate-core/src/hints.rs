@@ -127,7 +127,6 @@ impl Replica {
     }
 
     /// The epoch and its leader, if the loss of that leader's host could start an early election.
-    #[doc(hidden)]
     pub fn leader_to_probe(&self, now: Instant) -> Option<(Epoch, NodeId)> {
         let leader = match &self.role {
             Role::Follower(role) if role.expects_leader(now) => role.leader,

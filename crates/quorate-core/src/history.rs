@@ -22,6 +22,7 @@ use crate::rpc::Handled;
 /// An offset below which a replica has known its log to be committed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Committed {
+    /// The end of the committed records.
     pub offset: Offset,
     /// The replica has never known a higher offset.
     pub is_exact: bool,
@@ -99,7 +100,6 @@ impl History {
 
 impl Replica {
     /// The offset below which this replica never truncates.
-    #[doc(hidden)]
     pub fn known_committed(&self) -> Committed {
         let stored = self.history.stored.unwrap_or_default();
         Committed { offset: stored.offset.max(self.committed), ..stored }
@@ -107,7 +107,6 @@ impl Replica {
 
     /// The end of the records that a leader of this replica's history must have. No such leader
     /// truncates the log of a sole voter, whose vote it needed.
-    #[doc(hidden)]
     pub fn protected_end(&self) -> Offset {
         if self.dispute.stored.is_some() && self.is_only_voter() {
             return self.log.end();

@@ -180,7 +180,6 @@ impl ListenerName {
 
 impl Endpoint {
     /// Whether the host is `localhost` or a loopback address. No name is resolved.
-    #[doc(hidden)]
     pub fn is_loopback(&self) -> bool {
         self.host.eq_ignore_ascii_case("localhost")
             || self.host.parse().is_ok_and(|ip: core::net::IpAddr| ip.to_canonical().is_loopback())

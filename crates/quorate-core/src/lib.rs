@@ -1,3 +1,5 @@
+//! **Internal to Quorate: do not depend on this crate.** Any release may change it.
+//!
 //! KRaft as a deterministic state machine, without I/O, a clock or threads.
 //!
 //! A [`Replica`] takes inputs with their times, and returns the writes, messages and events to
@@ -24,18 +26,14 @@ extern crate alloc;
 mod address;
 pub mod alarms;
 mod append;
-#[doc(hidden)]
 pub mod command;
 pub mod config;
-#[doc(hidden)]
 pub mod contradiction;
 mod discovery;
 mod error_code;
 mod grace;
-#[doc(hidden)]
 pub mod guard;
 mod hints;
-#[doc(hidden)]
 pub mod history;
 mod identity;
 pub mod ids;
@@ -47,7 +45,6 @@ mod outbox;
 mod quorum;
 mod rate_limit;
 pub mod read;
-#[doc(hidden)]
 pub mod reasons;
 pub mod reassignment;
 pub mod repair;
@@ -63,15 +60,12 @@ pub mod transfer;
 mod turns;
 mod voter_list;
 pub mod voters;
-#[doc(hidden)]
 pub mod wording;
 
 pub use ids::{
     DirectoryId, Endpoint, Endpoints, Epoch, Instant, ListenerName, NodeId, Offset, OffsetAndEpoch,
     ReplicaKey,
 };
-#[doc(hidden)]
 pub use rate_limit::RateLimit;
 pub use replica::{Replica, StartError};
-#[doc(hidden)]
 pub use rpc::OWN_COPY_READER;

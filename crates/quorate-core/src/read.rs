@@ -23,16 +23,18 @@ use crate::role::Role;
 use crate::voters::VoterSet;
 
 /// The number of rounds or ReadIndex requests that can be in flight to one node.
-#[doc(hidden)]
 pub const MAX_IN_FLIGHT: usize = 32;
 
 /// The state of a voter when it created a ReadIndex request.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Requester {
+    /// The follower's id and directory id.
     pub key: ReplicaKey,
+    /// The follower's epoch.
     pub epoch: Epoch,
+    /// The leader that it follows in that epoch.
     pub leader: NodeId,
+    /// The end of its log.
     pub log_end: Offset,
 }
 
@@ -47,7 +49,6 @@ pub struct ReadTicket {
 
 /// The progress of a [`ReadTicket`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ReadState {
     /// The leader waits for a majority, or for the first commit of its epoch.
     Pending,
@@ -186,7 +187,6 @@ impl Replica {
 
     /// Describes this follower for a ReadIndex request that it creates now, unless it may be unaware
     /// of a vote that was cast in its name.
-    #[doc(hidden)]
     pub fn requester(&self) -> Option<Requester> {
         let Role::Follower(role) = &self.role else { return None };
         let knows_votes = !self.has_guard(|_| true)
@@ -202,7 +202,6 @@ impl Replica {
 
     /// Returns the index for the reads of this request alone, if its sender and this leader are a
     /// majority. Otherwise they need a round.
-    #[doc(hidden)]
     pub fn index_for(&self, sender: &Requester) -> Option<Offset> {
         let Role::Leader(leader) = &self.role else { return None };
         let (me, voters) = (self.config.key(), self.voters.voters());

@@ -1,5 +1,8 @@
 //! Event texts that the simulator matches on.
 
+// Each text describes itself.
+#![allow(missing_docs)]
+
 // The reasons of `Event::Role`.
 pub const STARTED: &str = "started";
 pub const LEADER_REFUSES_CONNECTIONS: &str = "the leader refuses connections";

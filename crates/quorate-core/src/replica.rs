@@ -219,7 +219,6 @@ impl Replica {
     }
 
     /// Like [`Replica::start_with_loss`], with the rest of the stored state.
-    #[doc(hidden)]
     pub fn start_guarded(
         config: Config,
         recovered: Recovered,

@@ -19,7 +19,6 @@ const IN_STREAM: u64 = 1 << 63;
 
 macro_rules! stream_ids {
     ($($id:ident),*) => {$(
-        #[doc(hidden)]
         impl $id {
             /// The id of the pushes and acknowledgements of this Fetch.
             pub const fn in_stream(self) -> $id {

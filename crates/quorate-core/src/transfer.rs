@@ -64,7 +64,7 @@ pub enum TransferError {
     },
     /// The leader may have resigned, but no new leader became known in time.
     Unknown,
-    /// The leader is a Java controller or Quorate 0.1.0.
+    /// The leader is a Java controller or an older release.
     Unsupported,
     /// The leader rejected the request, for example for a missing permission.
     Rejected(ErrorCode),
@@ -101,7 +101,7 @@ impl fmt::Display for TransferError {
                  quorum before retrying",
             ),
             TransferError::Unsupported => f.write_str(
-                "the leader is a Java controller or Quorate 0.1.0, and cannot transfer its \
+                "the leader is a Java controller or an older release, and cannot transfer its \
                  leadership: if the quorum tolerates a failure, restart it to elect another leader",
             ),
             TransferError::Rejected(error) => write!(f, "the leader rejected the request: {error}"),

@@ -13,7 +13,6 @@ mod deadlines;
 mod error;
 mod forward;
 mod header;
-#[doc(hidden)]
 pub mod history;
 mod level;
 mod machine;
@@ -32,28 +31,21 @@ use std::time::Duration;
 
 use quorate_core::{Epoch, Offset};
 
-#[doc(hidden)]
 pub use self::check::check;
-#[doc(hidden)]
 pub use self::clock::stamp;
 pub use self::codec::Codec;
 #[cfg(feature = "serde")]
 pub use self::codec::{Compact, Json};
-#[doc(hidden)]
 pub use self::deadlines::Deadlines;
 pub use self::error::{StateError, WriteError};
-#[doc(hidden)]
 pub use self::header::Scratch;
-#[doc(hidden)]
 pub use self::level::{LATEST_FORMAT, Level};
 pub use self::machine::{Machine, Update};
 pub use self::record::Proposal;
-#[doc(hidden)]
 pub use self::reports::{Divergence, Reports};
 pub use self::sessions::SessionId;
 pub use self::shared::SharedState;
 pub use self::snapshot::{Snapshot, SnapshotReader, SnapshotWriter};
-#[doc(hidden)]
 pub use self::state::Save;
 pub use self::state::{Applied, Output};
 pub use self::writer::{Batch, Writer};

@@ -5,7 +5,6 @@
 //! behind reads batches from disk. [`Applier::next_task`] is quick and needs the queue;
 //! [`Applier::run`] can be slow and does not.
 
-#[doc(hidden)]
 pub mod alarms;
 mod queue;
 #[cfg(test)]
@@ -29,7 +28,7 @@ pub(crate) use self::queue::{Notice, Requester};
 pub use self::trigger::SnapshotTriggers;
 use self::trigger::Trigger;
 use crate::damage::{Damage, Place};
-use crate::snapshots::load_sized;
+use crate::snapshots::load_snapshot;
 use crate::{CommittedBatch, Leadership, SnapshotRecords, StateMachine};
 
 const TARGET: &str = "quorate_node::apply";
@@ -54,7 +53,6 @@ enum Work {
 }
 
 /// The result of a [`Task`].
-#[non_exhaustive]
 pub enum Report {
     /// The state machine received the bootstrap records.
     Bootstrapped,
@@ -173,7 +171,6 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
 
     /// The number of snapshot batches that the state machine has read. It shows another thread
     /// that a long load advances.
-    #[doc(hidden)]
     pub fn loaded_batches(&self) -> Arc<AtomicU64> {
         self.loaded_batches.clone()
     }
@@ -322,7 +319,7 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
         since: Instant,
     ) -> Result<Option<Report>, StorageError> {
         let count = || _ = self.loaded_batches.fetch_add(1, Ordering::Relaxed);
-        let Some(size) = load_sized(&self.snapshots, id, &mut self.state_machine, count)? else {
+        let Some(size) = load_snapshot(&self.snapshots, id, &mut self.state_machine, count)? else {
             if now.since(since) > MISSING_SNAPSHOT_TIMEOUT {
                 let path = checkpoint::file_name(id).into();
                 return Err(StorageError::MissingSnapshot { path, start: id.offset.0 });

@@ -100,7 +100,6 @@ impl<F: FileSystem> ColdReader<F> {
     }
 
     /// Closes the snapshots that were deleted, which frees their space.
-    #[doc(hidden)]
     pub fn close_deleted(&mut self) {
         self.files.retain(|(_, file)| !matches!(self.snapshots.open(file.snapshot().id), Ok(None)));
     }

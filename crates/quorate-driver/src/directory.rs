@@ -218,7 +218,6 @@ impl<F: FileSystem> Directory<F> {
     ///
     /// # Errors
     /// An I/O error.
-    #[doc(hidden)]
     pub fn guard_empty_voter(&mut self, static_voters: &VoterSet) -> Result<(), StorageError> {
         let voters = self.voters().unwrap_or(static_voters);
         if voters.len() > 1 && voters.contains(&ReplicaKey::new(self.node, Some(self.id))) {
@@ -240,7 +239,6 @@ impl<F: FileSystem> Directory<F> {
     }
 
     /// When the directory was formatted, or a later time, in milliseconds since 1970.
-    #[doc(hidden)]
     pub fn formatted_ms(&self) -> Option<i64> {
         self.fs.changed_ms(&self.options.dir.join(meta_properties::FILE_NAME))
     }

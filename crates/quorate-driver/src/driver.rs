@@ -66,7 +66,6 @@ use self::extension::Calls;
 use self::handover::Handover;
 use self::healing::HealthState;
 use self::history::HistoryState;
-#[doc(hidden)]
 pub use self::lag::ApplyActivity;
 use self::lag::Lag;
 use self::logging::TARGET;
@@ -79,7 +78,6 @@ use self::service::ServiceState;
 pub use self::snapshot_requests::NotTaken;
 use self::snapshots::SnapshotState;
 use self::spares::Spares;
-#[doc(hidden)]
 pub use self::spares::{PolicyError, PolicySetting, VoterPolicy};
 use self::statistics::Recorder;
 pub use self::statistics::{Election, RaftStatistics};
@@ -97,7 +95,6 @@ const SHUTDOWN_GRACE: Duration = Duration::from_millis(50);
 
 /// The configuration of a [`Driver`].
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct DriverConfig {
     /// The replica's configuration.
     pub core: Config,
@@ -108,17 +105,13 @@ pub struct DriverConfig {
     /// The [loss](crate::Directory::loss) of the directory. Omitting it lets a damaged voter vote.
     pub loss: Option<Loss>,
     /// See [`Directory::formatted_ms`](crate::Directory::formatted_ms).
-    #[doc(hidden)]
     pub formatted_ms: Option<i64>,
     /// See [`Store::is_retired`](quorate_storage::Store::is_retired).
-    #[doc(hidden)]
     pub is_retired: bool,
     /// The pool from which this node, while it leads, replaces dead voters.
-    #[doc(hidden)]
     pub voter_policy: Option<VoterPolicy>,
     /// Whether the requests for reads overlap, and their sender counts. The transport must then let
     /// BeginQuorumEpoch and ReadIndex requests finish, although newer ones follow.
-    #[doc(hidden)]
     pub has_fast_reads: bool,
 }
 
@@ -396,7 +389,6 @@ impl<R: Replies> Driver<R> {
     }
 
     /// Whether a request is an acknowledgement or, if it is a Fetch, may offer a stream.
-    #[doc(hidden)]
     pub fn uses_stream(&self, to: NodeId, id: CorrelationId) -> bool {
         id.open_fetch().is_some()
             || self.limits.pipelining && !self.wants_reopen() && self.replica.offers_stream(to)
@@ -408,13 +400,11 @@ impl<R: Replies> Driver<R> {
     }
 
     /// The epoch and the leader whose host this node should probe.
-    #[doc(hidden)]
     pub fn leader_to_probe(&self, now: Instant) -> Option<(Epoch, NodeId)> {
         if self.limits.host_probes { self.replica.leader_to_probe(now) } else { None }
     }
 
     /// Reports a result of those probes. See [`Command::LeaderHost`].
-    #[doc(hidden)]
     pub fn on_leader_host(&mut self, now: Instant, epoch: Epoch, is_silent: bool) {
         let reply =
             self.replica.handle(now, Command::LeaderHost { epoch, is_silent }, &mut self.output);

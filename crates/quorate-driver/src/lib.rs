@@ -1,3 +1,5 @@
+//! **Internal to Quorate: do not depend on this crate.** Any release may change it.
+//!
 //! The event loop of a node, without threads, sockets or a clock.
 //!
 //! A [`Driver`](driver::Driver) runs the replica and an [`Applier`](apply::Applier) runs the

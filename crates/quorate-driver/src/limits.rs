@@ -5,7 +5,6 @@ use std::time::Duration;
 /// Limits of the [`Driver`](crate::driver::Driver) and its apply queue. Nodes use the defaults. The
 /// simulator lowers them so that short runs reach them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Limits {
     /// The memory for durable batches, including about 200 bytes for each.
     pub tail_bytes: usize,
@@ -40,7 +39,6 @@ pub struct Limits {
     pub scales_snapshot_interval: bool,
     /// Whether [`interval`](crate::apply::SnapshotTriggers::interval) applies only while the last
     /// snapshot is smaller than 32 MiB.
-    #[doc(hidden)]
     pub times_only_small_snapshots: bool,
     /// Clients that can wait for a snapshot.
     pub snapshot_waiters: usize,
@@ -61,7 +59,6 @@ pub struct Limits {
     /// Whether to pipeline replication with voters that support it.
     pub pipelining: bool,
     /// Whether a voter probes its leader's host.
-    #[doc(hidden)]
     pub host_probes: bool,
 }
 

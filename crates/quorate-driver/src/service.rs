@@ -31,7 +31,6 @@ use quorate_core::{Instant, Offset};
 pub use quorate_rpc::service::{
     ApiSpec, Authorizer, Features, Principal, RequestContext, ResponseFormat, ServiceRequest,
 };
-#[doc(hidden)]
 pub use quorate_rpc::{audit, extension::authorized_as};
 
 pub use self::context::{AppendError, Context};
@@ -115,7 +114,6 @@ pub enum ServiceEvent {
     /// and ticks wait while there is no [append capacity](Context::append_capacity).
     Tick,
     /// Something outside the node that the service reads has changed. A leader change can drop it.
-    #[doc(hidden)]
     Wake,
 }
 

@@ -14,7 +14,6 @@ use crate::{OwnSnapshot, Retention, SnapshotLane, SnapshotRecords, Written};
 pub(crate) const TARGET: &str = "quorate_node::snapshots";
 
 /// A job from the driver.
-#[non_exhaustive]
 pub enum SnapshotJob {
     /// Start writing a snapshot of the local state machine.
     Create(OwnSnapshot),
@@ -39,7 +38,6 @@ pub enum SnapshotJob {
 
 /// A result for [`Driver::on_snapshot_event`](crate::driver::Driver::on_snapshot_event).
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum SnapshotEvent {
     /// An input for the replica.
     Input(Input),
@@ -54,8 +52,12 @@ pub enum SnapshotEvent {
     /// The directory cannot be synced. Do not use the worker again.
     Broken(StorageError),
     /// The free space of the disk has changed.
-    #[doc(hidden)]
-    Space { free_bytes: u64, reserve_bytes: u64 },
+    Space {
+        /// The free space of the disk.
+        free_bytes: u64,
+        /// The space that snapshots must leave to the log.
+        reserve_bytes: u64,
+    },
 }
 
 /// Creates and receives snapshots, and checks retention. It blocks on the disk.
@@ -77,7 +79,6 @@ impl<F: FileSystem> SnapshotWorker<F> {
     }
 
     /// Measures the free space. Call it after each step, and about once a second.
-    #[doc(hidden)]
     pub fn check_space(&mut self) -> Option<SnapshotEvent> {
         let snapshots = self.lane.snapshots();
         let (free_bytes, reserve_bytes) = (snapshots.free_bytes()?, snapshots.reserve_bytes());

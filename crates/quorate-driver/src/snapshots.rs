@@ -76,20 +76,12 @@ impl fmt::Debug for SnapshotReader<'_> {
     }
 }
 
-/// Loads a snapshot into a state machine. Returns false if the snapshot does not exist.
+/// Loads a snapshot into a state machine. Returns the size of the file, or `None` if the
+/// snapshot does not exist. `on_batch` is called for each batch that is read.
 ///
 /// # Errors
 /// An I/O error or a corrupt file. The state machine may have loaded part of the snapshot.
 pub fn load_snapshot<F: FileSystem>(
-    snapshots: &Snapshots<F>,
-    id: OffsetAndEpoch,
-    state_machine: &mut impl StateMachine,
-) -> Result<bool, StorageError> {
-    load_sized(snapshots, id, state_machine, || ()).map(|size| size.is_some())
-}
-
-/// Like [`load_snapshot`], but returns the size of the file, and reports each batch that is read.
-pub(crate) fn load_sized<F: FileSystem>(
     snapshots: &Snapshots<F>,
     id: OffsetAndEpoch,
     state_machine: &mut impl StateMachine,

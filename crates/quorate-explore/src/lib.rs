@@ -1,3 +1,5 @@
+//! **Internal to Quorate: do not depend on this crate.** Any release may change it.
+//!
 //! A bounded model checker for the production Raft core. Call [`explore`] with a [`Bound`].
 //!
 //! A state consists of real [`Replica`](quorate_core::Replica)s, their disks and the messages in
@@ -50,6 +52,5 @@ mod story;
 mod world;
 
 pub use bound::{BOUNDS, Bound};
-#[doc(hidden)]
 pub use search::explore_guards;
 pub use search::{Figures, Violation, explore};

@@ -65,7 +65,6 @@ pub fn explore(bound: Bound, report: impl FnMut(&Figures)) -> Result<Figures, Bo
 ///
 /// # Errors
 /// The first violation found, or the guards and commands that no search has reached.
-#[doc(hidden)]
 pub fn explore_guards(mut report: impl FnMut(&str, &Figures)) -> Result<Figures, Box<Violation>> {
     let reach: Rc<RefCell<Reach>> = Rc::default();
     let mut total = Figures::default();

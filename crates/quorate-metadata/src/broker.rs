@@ -20,7 +20,6 @@ impl Broker {
     }
 
     /// The highest level of `metadata.version` that the broker has registered.
-    #[doc(hidden)]
     pub fn max_metadata_level(&self) -> Option<i16> {
         let mut features = self.record.features.iter();
         Some(

@@ -196,7 +196,6 @@ pub fn supported_ranges() -> impl Iterator<Item = (&'static str, RangeInclusive<
 }
 
 /// Returns the levels of a feature that a controller supports. An unknown feature has only level 0.
-#[doc(hidden)]
 pub fn supported_range(name: &str, with_unstable: bool) -> RangeInclusive<i16> {
     match name {
         METADATA_VERSION if with_unstable => MINIMUM.0..=MetadataVersion::levels().1,

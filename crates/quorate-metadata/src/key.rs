@@ -8,7 +8,6 @@ pub const TOPIC_RESOURCE: i8 = 2;
 pub const BROKER_RESOURCE: i8 = 4;
 /// The value that a recovery gives to a topic's `retention.ms`, `retention.bytes` and compaction
 /// lags until the operator has reviewed them. No operator would choose it.
-#[doc(hidden)]
 pub const SUSPENDED_LIMIT: &str = "9223372036854775000";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -56,7 +56,6 @@ impl Metadata {
 
     /// A number that changes with each change of a broker, topic, partition or config. It is only
     /// comparable until the next rollback or snapshot load.
-    #[doc(hidden)]
     pub fn revision(&self) -> u64 {
         self.revision
     }
@@ -185,7 +184,6 @@ impl Metadata {
     }
 
     /// The number of topics whose retention a recovery has suspended, and their names.
-    #[doc(hidden)]
     pub fn suspended_topics(&self) -> (usize, impl Iterator<Item = &str>) {
         (self.suspended.len(), self.suspended.iter().map(|(name, ())| &**name))
     }

@@ -112,7 +112,6 @@ pub(crate) struct Table {
 }
 
 /// The open connections whose client id names one node.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct NodeConnections {

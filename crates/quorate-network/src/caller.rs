@@ -24,7 +24,6 @@ impl ListenerSecurity {
     }
 
     /// The warnings and errors about revocation lists that still apply.
-    #[doc(hidden)]
     pub fn revocation_problems(&self) -> Vec<String> {
         #[cfg(feature = "security")]
         if let Some(report) = self.revocation_report() {
@@ -34,7 +33,6 @@ impl ListenerSecurity {
     }
 
     /// The time until a certificate expires, if its renewal is overdue.
-    #[doc(hidden)]
     pub fn certificate_time_left(&self) -> Option<std::time::Duration> {
         #[cfg(feature = "security")]
         return crate::Expiry::most_urgent(&self.expiries(), std::time::SystemTime::now());

@@ -82,20 +82,9 @@ impl Client {
     /// Connects and sends ApiVersions. `timeout` applies to this step and to each later request.
     ///
     /// # Errors
-    /// The host cannot be resolved or reached in time, or does not use the Kafka protocol.
+    /// The host cannot be resolved or reached in time, does not use the Kafka protocol, or
+    /// [authentication fails](ConnectError::is_authentication).
     pub async fn connect(
-        endpoint: &Endpoint,
-        client_id: &str,
-        timeout: Duration,
-    ) -> Result<Client, ClientError> {
-        Ok(Client::connect_with(&Connector::plaintext(), endpoint, client_id, timeout).await?)
-    }
-
-    /// Like [`Client::connect`], with the security protocol and credentials of `connector`.
-    ///
-    /// # Errors
-    /// As [`Client::connect`], or [authentication fails](ConnectError::is_authentication).
-    pub async fn connect_with(
         connector: &Connector,
         endpoint: &Endpoint,
         client_id: &str,
@@ -159,7 +148,6 @@ impl Client {
 
     /// Sends a request without waiting for its response, and returns its correlation id and
     /// version. Call [`Client::renew`] first whenever no response is outstanding.
-    #[doc(hidden)]
     pub async fn send<Q: Request>(&mut self, request: &Q) -> Result<(i32, i16), ClientError> {
         let (id, version, slices) = self.encode(request)?;
         let written =
@@ -169,7 +157,6 @@ impl Client {
     }
 
     /// Waits for the response to the oldest request, without a timeout. May be cancelled.
-    #[doc(hidden)]
     pub async fn receive<Q: Request>(
         &mut self,
         (id, version): (i32, i16),
@@ -179,7 +166,6 @@ impl Client {
     }
 
     /// Whether the SASL session is about to expire.
-    #[doc(hidden)]
     pub fn must_renew(&self) -> bool {
         self.connection.must_renew()
     }
@@ -217,7 +203,6 @@ impl Client {
     }
 
     /// Like [`Client::call_encoded`], for an API that is given by its key and name.
-    #[doc(hidden)]
     pub async fn call_key(
         &mut self,
         (key, name): (i16, &'static str),
@@ -299,7 +284,6 @@ impl Client {
     }
 
     /// Renews a SASL session that is about to expire.
-    #[doc(hidden)]
     pub async fn renew(&mut self) -> Result<(), ClientError> {
         let Client { connector, endpoint, client_id, timeout, connection, .. } = self;
         let dialer = dialer(connector, endpoint, client_id, *timeout);

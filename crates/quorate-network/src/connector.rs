@@ -32,7 +32,6 @@ impl Connector {
     }
 
     /// The warnings and errors about revocation lists that still apply.
-    #[doc(hidden)]
     pub fn revocation_problems(&self) -> Vec<String> {
         #[cfg(feature = "security")]
         if let Some(report) = self.revocation_report() {
@@ -42,7 +41,6 @@ impl Connector {
     }
 
     /// The time until a certificate expires, if its renewal is overdue.
-    #[doc(hidden)]
     pub fn certificate_time_left(&self) -> Option<std::time::Duration> {
         #[cfg(feature = "security")]
         return crate::Expiry::most_urgent(&self.expiries(), std::time::SystemTime::now());
@@ -51,7 +49,6 @@ impl Connector {
     }
 
     /// Replaces the resolver of a [`Client`](crate::Client).
-    #[doc(hidden)]
     #[must_use]
     pub fn with_resolver(mut self, resolver: Resolver) -> Connector {
         self.resolver = resolver;
@@ -60,7 +57,6 @@ impl Connector {
 
     /// Returns the distinct addresses of a host, or none if the lookup fails or takes too long. An
     /// endpoint with the host `NAME/ADDRESS` connects to one of them, and authenticates `NAME`.
-    #[doc(hidden)]
     pub async fn addresses(&self, endpoint: &Endpoint, timeout: Duration) -> Vec<IpAddr> {
         let found = self.resolver.resolve(endpoint, Instant::now() + timeout).await;
         let mut addresses = Vec::new();
@@ -98,7 +94,6 @@ impl ConnectError {
     }
 
     /// Whether the host name did not resolve.
-    #[doc(hidden)]
     pub fn is_unresolved(&self) -> bool {
         self.is_unresolved
     }

@@ -51,7 +51,6 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// A result of the probes. Silence is reported repeatedly, and its end once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HostReport {
     /// The epoch whose leader was probed.
     pub epoch: Epoch,

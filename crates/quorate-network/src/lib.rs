@@ -1,3 +1,5 @@
+//! **Internal to Quorate: do not depend on this crate.** Any release may change it.
+//!
 //! Listeners and connections for the Kafka protocol, on tokio.
 //!
 //! [`Listener`] receives requests and writes responses. [`Peers`] sends a replica's requests to
@@ -37,20 +39,16 @@ mod traffic;
 mod transfer;
 mod warn;
 
-#[doc(hidden)]
 pub use admission::NodeConnections;
-#[doc(hidden)]
 pub use bind::bind_host;
 pub use caller::ListenerSecurity;
 pub use client::{Client, ClientError};
 pub use connector::{ConnectError, Connector};
 pub use extension::{ExtensionCalls, ExtensionResult};
-#[doc(hidden)]
 pub use host::HostReport;
 pub use limits::Limits;
 pub use listener::{Incoming, Listener, ListenerConfig, Reply, SnapshotWanted};
 pub use peers::{MAX_BATCH_BYTES, PeerEvent, Peers, PeersConfig, response_max_bytes};
-#[doc(hidden)]
 pub use probe::{Probe, ProbeState};
 pub use protocol::SecurityProtocol;
 #[cfg(feature = "security")]

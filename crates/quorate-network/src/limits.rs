@@ -113,19 +113,16 @@ impl Limits {
     }
 
     /// Returns the open connections by node. Kafka's client ids are `ID` and `raft-client-ID`.
-    #[doc(hidden)]
     pub fn node_connections(&self) -> BTreeMap<NodeId, NodeConnections> {
         self.table().nodes(Instant::now())
     }
 
     /// Returns the signal that one of these connections has closed.
-    #[doc(hidden)]
     pub fn node_closed(&self) -> Arc<Notify> {
         self.table().node_closed.clone()
     }
 
     /// Returns the failed logins and the refused Fetch requests since the last call.
-    #[doc(hidden)]
     pub fn take_rejections(&self) -> Vec<DescribedRejection> {
         self.0.rejections.take()
     }

@@ -31,7 +31,7 @@ struct Link {
     failure: Option<(Failure, Instant)>,
     heard: Option<Instant>,
     /// The sources of the peer's latest connections, oldest first. Absent if not known.
-    connections: Vec<Option<SocketAddr>>,
+    connections: Vec<SocketAddr>,
     /// The number of failures that were followed by a request from the same run of the peer.
     crossings: u32,
 }
@@ -62,7 +62,7 @@ impl Links {
     }
 
     /// Records a request. Senders that this node does not contact, such as brokers, are ignored.
-    pub(crate) fn on_request(&self, source: Option<SocketAddr>, request: &Request) {
+    pub(crate) fn on_request(&self, source: SocketAddr, request: &Request) {
         let sender = match request {
             Request::Vote(request) => request.replica.id,
             Request::Fetch(request) => request.replica.id,
@@ -75,7 +75,7 @@ impl Links {
         }
     }
 
-    fn heard_from(&self, peer: NodeId, source: Option<SocketAddr>) {
+    fn heard_from(&self, peer: NodeId, source: SocketAddr) {
         let mut links = self.lock();
         let Some(link) = links.get_mut(&peer) else { return };
         if !link.connections.contains(&source) {
@@ -147,7 +147,7 @@ mod tests {
             links.record(peer, &endpoint, Some(Failure::new(Unreachable::Refused, "refused")));
         };
         let is_one_way = || links.describe()[0].is_one_way;
-        let hear = |port| links.heard_from(peer, Some(SocketAddr::from(([127, 0, 0, 1], port))));
+        let hear = |port| links.heard_from(peer, SocketAddr::from(([127, 0, 0, 1], port)));
         for run in 0..20 {
             (0..5).for_each(|_| fail());
             (0..5).for_each(|_| hear(run));

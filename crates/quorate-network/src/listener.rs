@@ -112,41 +112,11 @@ impl Listener {
     /// CreateSnapshot requests to `snapshots`. Connections wait while these channels are full. The
     /// listener handles ApiVersions and invalid requests itself, using `context`.
     ///
+    /// The APIs of `service` are routed to it. Only clients that `security` authenticates are served.
+    ///
     /// # Errors
     /// The address cannot be resolved or bound.
     pub async fn bind(
-        config: ListenerConfig,
-        limits: Limits,
-        context: watch::Receiver<ServerContext>,
-        inbox: mpsc::Sender<Incoming>,
-        snapshots: mpsc::Sender<SnapshotWanted>,
-    ) -> io::Result<Listener> {
-        Listener::bind_with_service(config, limits, context, inbox, snapshots, None).await
-    }
-
-    /// Like [`bind`](Listener::bind), but routes the APIs of `service` to it.
-    ///
-    /// # Errors
-    /// As [`bind`](Listener::bind).
-    pub async fn bind_with_service(
-        config: ListenerConfig,
-        limits: Limits,
-        context: watch::Receiver<ServerContext>,
-        inbox: mpsc::Sender<Incoming>,
-        snapshots: mpsc::Sender<SnapshotWanted>,
-        service: Option<ServiceRoute>,
-    ) -> io::Result<Listener> {
-        let security = ListenerSecurity::default();
-        Listener::bind_with_security(config, limits, context, inbox, snapshots, service, security)
-            .await
-    }
-
-    /// Like [`bind_with_service`](Listener::bind_with_service), but serves only the clients that
-    /// `security` authenticates.
-    ///
-    /// # Errors
-    /// As [`bind`](Listener::bind).
-    pub async fn bind_with_security(
         config: ListenerConfig,
         limits: Limits,
         context: watch::Receiver<ServerContext>,

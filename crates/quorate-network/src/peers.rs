@@ -173,20 +173,7 @@ impl Denials {
 
 impl Peers {
     /// Creates an empty set of connections. They stall unless the returned events are read.
-    pub fn new(config: PeersConfig) -> (Peers, mpsc::Receiver<PeerEvent>) {
-        Peers::with_resolver(config, Resolver::default())
-    }
-
-    /// Like [`Peers::new`], with a custom resolver for host names.
-    pub fn with_resolver(
-        config: PeersConfig,
-        resolver: Resolver,
-    ) -> (Peers, mpsc::Receiver<PeerEvent>) {
-        Peers::with_connector(config, resolver, Connector::plaintext())
-    }
-
-    /// Like [`Peers::with_resolver`], with the security protocol and credentials of `connector`.
-    pub fn with_connector(
+    pub fn new(
         config: PeersConfig,
         resolver: Resolver,
         connector: Connector,
@@ -231,14 +218,9 @@ impl Peers {
     }
 
     /// Notes an incoming request, so that [`Peers::links`] can tell which peers reach this node.
-    pub fn on_request(&self, request: &Request) {
-        self.shared.links.on_request(None, request);
-    }
-
-    /// Like [`Peers::on_request`]. The source of the connection tells a peer's restarts apart.
-    #[doc(hidden)]
-    pub fn on_request_from(&self, source: std::net::SocketAddr, request: &Request) {
-        self.shared.links.on_request(Some(source), request);
+    /// The source of the connection tells a peer's restarts apart.
+    pub fn on_request(&self, source: std::net::SocketAddr, request: &Request) {
+        self.shared.links.on_request(source, request);
     }
 
     /// Opens and closes one new connection to each of these nodes, and describes the results. The
@@ -266,7 +248,6 @@ impl Peers {
 
     /// Probes the host of this epoch's leader from now on, or no host. Must be called within a tokio
     /// runtime, and again after each request: the probes need a connection to that leader.
-    #[doc(hidden)]
     pub fn probe_host(&mut self, leader: Option<(Epoch, NodeId)>) {
         if self.host_probe.as_ref().map(|probe| probe.leader) == leader {
             return;
@@ -278,7 +259,6 @@ impl Peers {
     }
 
     /// Waits for a result of [`Peers::probe_host`]. May be cancelled.
-    #[doc(hidden)]
     pub async fn host_report(&mut self) -> HostReport {
         if let Some(probe) = &mut self.host_probe
             && let Some(report) = probe.reports.recv().await
@@ -295,13 +275,9 @@ impl Peers {
 
     /// Sends a request, replacing any unfinished request to the same destination. Returns
     /// immediately. Must be called within a tokio runtime.
-    pub fn send(&mut self, to: &Destination, id: CorrelationId, request: Request) {
-        self.send_or_offer(to, id, request, false);
-    }
-
-    /// Like [`Peers::send`]. With `offers_stream`, a Fetch can get pushes before its response.
-    #[doc(hidden)]
-    pub fn send_or_offer(
+    ///
+    /// With `offers_stream`, a Fetch can get pushes before its response.
+    pub fn send(
         &mut self,
         to: &Destination,
         id: CorrelationId,

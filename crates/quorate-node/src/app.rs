@@ -45,9 +45,9 @@ pub use self::recovery::{Recovered, Recovery};
 pub use self::replicated::{Replicated, Written};
 pub use self::session::Session;
 pub use self::status::Status;
+pub use crate::raw::{Histogram, ReadError, StorageHealth, TransferError, Transferred};
 #[doc(inline)]
 pub use crate::readiness::NotReady;
-pub use crate::{Histogram, ReadError, StorageHealth, TransferError, Transferred};
 
 /// The name of a node's listener. The `quorate` command assumes it too.
 pub const LISTENER: &str = "CONTROLLER";

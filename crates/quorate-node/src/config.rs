@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn the_default_seed_differs_at_each_start_and_an_explicit_seed_is_kept() {
-        let directory = crate::random_directory_id().unwrap();
+        let directory = crate::raw::random_directory_id().unwrap();
         let mut config = NodeConfig::new(directory, 1, "CONTROLLER", "127.0.0.1", 0);
         let seed = |mut config: NodeConfig| config.prepare().map(|()| config.core.seed).unwrap();
         assert_ne!(seed(config.clone()), seed(config.clone()));

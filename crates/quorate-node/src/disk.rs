@@ -14,10 +14,10 @@ use quorate_storage::meta_properties::{self, MetaProperties};
 use quorate_storage::{LogReader, Options, StorageError, Store, StoreEvent, Submitter, repair};
 use tokio::sync::{mpsc, watch};
 
-use crate::StartError;
 use crate::clock::{Clock, wall_ms};
 use crate::cold::{self, FinishedReads, ReadJob, Reads};
 use crate::driver::Channels;
+use crate::raw::StartError;
 use crate::snapshots::SnapshotThread;
 use crate::statistics::Meters;
 use crate::stopping::Progress;
@@ -139,7 +139,7 @@ impl<F: FileSystem> Disk<F> {
         };
         let meters = self.meters.clone();
         let on_synced = move |took| meters.sync_latency.record(took);
-        let (submitter, reader) = quorate_storage::start_timed(store, on_event, on_synced)?;
+        let (submitter, reader) = quorate_storage::start(store, on_event, on_synced)?;
         let (reads, finished_reads) = cold::start(
             ColdReader::new(reader.clone(), snapshots.clone()),
             reader.clone(),

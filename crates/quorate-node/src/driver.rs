@@ -221,7 +221,7 @@ impl DriverThread {
 
     fn on_request(&mut self, incoming: Incoming) {
         let Incoming { via, peer, request, reply } = incoming;
-        self.peers.on_request_from(peer, &request);
+        self.peers.on_request(peer, &request);
         self.driver.on_request(self.clock.now(), via, request, reply);
     }
 
@@ -412,7 +412,7 @@ impl DriverThread {
         let free_bytes = if describes { self.driver.storage_health().free_bytes } else { None };
         let mut requests = std::mem::take(&mut self.driver.actions().requests);
         for (to, id, request) in requests.drain(..) {
-            self.peers.send_or_offer(&to, id, request, self.driver.uses_stream(to.id, id));
+            self.peers.send(&to, id, request, self.driver.uses_stream(to.id, id));
         }
         let actions = self.driver.actions();
         actions.requests = requests;

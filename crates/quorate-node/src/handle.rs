@@ -15,9 +15,9 @@ use quorate_driver::driver::{NotTaken, ReadError, ReadKind};
 use quorate_driver::{LeaderToken, Leadership, NotAppended, Outcome};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::NodeStatistics;
 use crate::extension_link::Call;
 use crate::pending::{self, OutcomeSender, Pending};
+use crate::raw::NodeStatistics;
 
 /// The time that the target of a transfer has to catch up.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -77,7 +77,6 @@ impl Handle {
     }
 
     /// Sends the service a `ServiceEvent::Wake`, unless the node has stopped.
-    #[doc(hidden)]
     pub async fn wake_service(&self) {
         drop(self.commands.send(Command::WakeService).await);
     }
@@ -186,7 +185,7 @@ impl Handle {
         snapshot.await.unwrap_or(Err(NotTaken::Stopped))
     }
 
-    /// Starts a graceful shutdown. Use [`Node::stopped`](crate::Node::stopped) to wait for it.
+    /// Starts a graceful shutdown. Use [`Node::stopped`](crate::raw::Node::stopped) to wait for it.
     pub async fn shut_down(&self) {
         let _ = self.commands.send(Command::Shutdown).await;
     }

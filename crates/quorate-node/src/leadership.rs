@@ -1,4 +1,4 @@
-//! Publishes the leadership that [`Handle::leadership`](crate::Handle::leadership) shows.
+//! Publishes the leadership that [`Handle::leadership`](crate::raw::Handle::leadership) shows.
 //!
 //! The apply thread grants the token, once the state machine has caught up. The driver thread
 //! withdraws it, because the state machine may be far behind when leadership ends.

@@ -32,8 +32,7 @@ mod monitor;
 mod node;
 mod pending;
 pub mod raw;
-#[doc(hidden)]
-pub mod readiness;
+mod readiness;
 mod rivals;
 mod security;
 mod service_link;
@@ -41,10 +40,6 @@ mod snapshots;
 mod statistics;
 mod stopping;
 pub mod testing;
-
-// These names would mislead on the front page. They stay compatible, and `xtask compat` checks them.
-#[doc(hidden)]
-pub use raw::*;
 
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/library/operations.md")]

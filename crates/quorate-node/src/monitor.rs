@@ -9,8 +9,8 @@ use quorate_core::{Epoch, Instant, NodeId, Replica};
 use quorate_network::Limits;
 use tracing::warn;
 
-use crate::NodeConfig;
 use crate::leadership::Publisher;
+use crate::raw::NodeConfig;
 
 const SLOW_WRITE: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn a_hung_write_is_logged_with_its_directory_and_delay_once_per_interval() {
-        let directory = crate::random_directory_id().unwrap();
+        let directory = crate::raw::random_directory_id().unwrap();
         let mut config = NodeConfig::new(directory, 1, "CONTROLLER", "127.0.0.1", 0);
         config.core.static_voters = quorate_testkit::local::static_voters([(1, 0)]);
         let at = |ms| Instant::from_start(Duration::from_millis(ms));

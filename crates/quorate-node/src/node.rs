@@ -20,7 +20,6 @@ use quorate_storage::fs::FileSystem;
 use quorate_storage::{StorageError, Store, meta_properties};
 use tokio::sync::{mpsc, watch};
 
-use crate::VoterPolicy;
 use crate::apply::ApplyThread;
 use crate::clock::{Clock, wall_ms};
 use crate::config::NodeConfig;
@@ -31,6 +30,7 @@ use crate::extension_link::{self, ExtensionLink, LinkChannels};
 use crate::handle::Handle;
 use crate::leadership::Publisher;
 use crate::monitor::Monitor;
+use crate::raw::VoterPolicy;
 use crate::rivals::Rivals;
 use crate::security::Security;
 use crate::service_link::{Plain, ServiceLink};
@@ -207,7 +207,6 @@ impl<F: FileSystem> NodeBuilder<F> {
     }
 
     /// Sets the pool from which the leader chooses the voters. It turns auto-join off.
-    #[doc(hidden)]
     pub fn voter_policy(mut self, voter_policy: Option<VoterPolicy>) -> Self {
         self.config.core.auto_join &= voter_policy.is_none();
         NodeBuilder { voter_policy, ..self }
@@ -277,7 +276,6 @@ impl<F: FileSystem> NodeBuilder<F> {
 
     /// Takes the steps of a start that can be refused, without running the node. Listeners are bound
     /// to a free port instead of their own.
-    #[doc(hidden)]
     pub fn check(mut self) -> Result<(), StartError> {
         self.validate()?;
         start_driver(self.directory, &self.config, self.limits, self.voter_policy)?;
@@ -407,7 +405,7 @@ async fn build<F: FileSystem>(
     let host = ServiceHost::new(service, host_config);
     let mut listeners = Vec::new();
     for listener in &config.listeners {
-        let bound = Listener::bind_with_security(
+        let bound = Listener::bind(
             listener.clone(),
             config.limits.clone(),
             context_view.clone(),
@@ -429,8 +427,7 @@ async fn build<F: FileSystem>(
     let leader =
         ExtensionCalls::new(peers_config.clone(), resolver.clone(), security.connector.clone());
     let extensions = ExtensionLink::new(calls, extension_requests, leader, applied.subscribe());
-    let (peers, peer_events) =
-        Peers::with_connector(peers_config, resolver, security.connector.clone());
+    let (peers, peer_events) = Peers::new(peers_config, resolver, security.connector.clone());
     let (logs, reopened_logs) = std::sync::mpsc::channel();
     let (reader, retention) = (store.reader(), config.retention);
     let applier = Applier::new(host, reader, snapshots, bootstrap, config.snapshots);

@@ -1,7 +1,7 @@
 //! The log underneath [`app`](crate::app), and the types of its advanced settings.
 //!
 //! Most programs need none of this. [`Snapshot`], [`SnapshotReader`] and [`StartError`] here are
-//! not those of `app`. Every item can also be imported from the root of the crate.
+//! not those of `app`.
 //!
 //! [`Node`] is for programs that define their own records, such as the Kafka controller. Open a
 //! formatted [`Directory`], and start a node with a [`NodeConfig`] and a [`StateMachine`]. While
@@ -19,7 +19,6 @@
 //! open files.
 
 pub use bytes::Bytes;
-pub use quorate_admin as admin;
 pub use quorate_core::config::Config;
 pub use quorate_core::io::Snapshot;
 pub use quorate_core::message::{ErrorCode, ReplicaDescription};
@@ -31,7 +30,6 @@ pub use quorate_core::{
 pub use quorate_driver::apply::SnapshotTriggers;
 pub use quorate_driver::damage::StorageHealth;
 pub use quorate_driver::driver::{Election, NotTaken, RaftStatistics, ReadError, StopReason};
-#[doc(hidden)]
 pub use quorate_driver::driver::{PolicySetting, VoterPolicy};
 pub use quorate_driver::{
     CommittedBatch, Directory, Histogram, LeaderToken, Leadership, NotAppended, OpenError, Outcome,
@@ -50,4 +48,5 @@ pub use crate::config::NodeConfig;
 pub use crate::handle::Handle;
 pub use crate::node::{Node, NodeBuilder, StartError};
 pub use crate::pending::Pending;
+pub use crate::readiness::{Readiness, apply_is_stuck};
 pub use crate::statistics::NodeStatistics;

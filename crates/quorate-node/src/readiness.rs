@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use quorate_admin::{Finding, FindingKind, Severity};
 use quorate_core::alarms::kinds;
 
-use crate::NodeStatistics;
+use crate::raw::NodeStatistics;
 
 /// Twice the time for which a leader holds an idle Fetch.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);

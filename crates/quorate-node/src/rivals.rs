@@ -14,8 +14,8 @@ use quorate_network::Connector;
 use quorate_wire::message::DescribeReplicaResponse;
 use tokio::task::JoinSet;
 
-use crate::Handle;
 use crate::handle::Command;
+use crate::raw::Handle;
 
 pub(crate) struct Rivals {
     peers: Vec<Endpoint>,
@@ -62,7 +62,7 @@ impl Rivals {
         let probes = self.peers.iter().cloned().map(|at| {
             let (connector, timeout) = (self.connector.clone(), self.timeout);
             async move {
-                let mut connection = Connection::open_with(&connector, &at, timeout).await.ok()?;
+                let mut connection = Connection::open(&connector, &at, timeout).await.ok()?;
                 Some((at, connection.describe_replica().await.ok()?))
             }
         });

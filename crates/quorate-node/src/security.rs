@@ -4,15 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
-use quorate_core::ListenerName;
-use quorate_core::NodeId;
 use quorate_core::alarms::AlarmKind;
+use quorate_core::{ListenerName, NodeId};
 use quorate_network::{Connector, ListenerConfig, ListenerSecurity, Peers};
 use quorate_rpc::diagnostics;
 use quorate_storage::fs::FileSystem;
 use quorate_wire::message::SharedSettings;
 
-use crate::NodeBuilder;
+use crate::raw::NodeBuilder;
 
 /// Keeps an alarm within the limit of a string on the wire.
 const MAX_PROBLEM_CHARS: usize = 2000;
@@ -89,21 +88,19 @@ impl<F: FileSystem> NodeBuilder<F> {
     /// Makes a listener require TLS, SASL or both. The other listeners stay PLAINTEXT.
     ///
     /// Any client that authenticates can use every API, including those of Raft, unless the node's
-    /// service has an [authorizer](crate::service::Service::authorizer).
+    /// service has an [authorizer](crate::raw::service::Service::authorizer).
     pub fn listener_security(mut self, listener: ListenerName, security: ListenerSecurity) -> Self {
         self.security.listeners.insert(listener, security);
         self
     }
 
     /// Sets the message of the alarm `weak-security`.
-    #[doc(hidden)]
     pub fn weak_security(mut self, message: Option<String>) -> Self {
         self.security.weakness = message;
         self
     }
 
     /// Sets the settings that DescribeReplica reports, for a comparison between the voters.
-    #[doc(hidden)]
     pub fn shared_settings(mut self, settings: SharedSettings) -> Self {
         self.security.settings = Some(settings);
         self

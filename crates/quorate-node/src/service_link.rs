@@ -16,9 +16,9 @@ use quorate_rpc::server::ServerContext;
 use quorate_wire::message::ApiKey;
 use tokio::sync::{mpsc, watch};
 
-use crate::NodeConfig;
 use crate::clock::Clock;
 use crate::driver::Channels;
+use crate::raw::NodeConfig;
 
 /// The time by which the response to a forwarded request follows the high watermark. The
 /// forwarding broker applies the change meanwhile, so its client usually reads its own change. A Java
@@ -140,7 +140,7 @@ async fn call_leader(
 ) -> Result<Bytes, CallError> {
     let response = async {
         let mut client =
-            Client::connect_with(&connector, &request.endpoint, &client_id, timeout).await?;
+            Client::connect(&connector, &request.endpoint, &client_id, timeout).await?;
         client.call_encoded(request.api, request.version, request.body).await
     };
     response.await.map_err(|error| match error {

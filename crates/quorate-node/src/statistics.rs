@@ -50,7 +50,6 @@ pub struct NodeStatistics {
 
 impl NodeStatistics {
     /// Returns what this node knows about its quorum by itself.
-    #[doc(hidden)]
     pub fn evidence<'a>(&self) -> Evidence<'a> {
         let mut evidence = Evidence::of_node(&self.view);
         if let Some(quorum) = &self.raft.quorum {

@@ -81,7 +81,7 @@ pub fn check<A: App>(
 }
 
 fn temporary_path() -> Result<PathBuf> {
-    Ok(std::env::temp_dir().join(format!("quorate-{}", crate::random_directory_id()?)))
+    Ok(std::env::temp_dir().join(format!("quorate-{}", crate::raw::random_directory_id()?)))
 }
 
 /// Nodes with the ids 1, 2, 3 and so on, in a temporary directory. Dropping it stops the nodes and

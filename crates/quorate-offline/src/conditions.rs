@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_admin::FindingKind;
+use quorate_controller::{Condition, Permission};
 use quorate_metadata::Metadata;
-use quorate_server::{Condition, Permission};
 use quorate_wire::message::DescribeBrokersResponse;
 
 /// The warning for a leader that reports no conditions.
@@ -27,29 +26,21 @@ impl Unfit {
         permission: Permission,
     ) -> Unfit {
         let Some(view) = view else { return Unfit::default() };
-        let is_checked = view.brokers.iter().all(|broker| !broker.condition.is_empty());
-        let mut reported = BTreeMap::new();
-        if is_checked {
-            for broker in &view.brokers {
-                reported.insert(broker.broker_id, Condition::from_name(&broker.condition));
-            }
-        } else {
-            // Release 0.1.4 reports no conditions, but its findings name the stalled brokers.
-            for alarm in view.health.iter().flat_map(|health| &health.alarms) {
-                if FindingKind::from_code(&alarm.code) == FindingKind::StalledBroker {
-                    reported.insert(alarm.node_id, Condition::Stalled);
-                }
-            }
+        if view.brokers.iter().any(|broker| broker.condition.is_empty()) {
+            return Unfit::default();
         }
-        let otherwise = if is_checked { Condition::Unknown } else { Condition::Fit };
+        let mut reported = BTreeMap::new();
+        for broker in &view.brokers {
+            reported.insert(broker.broker_id, Condition::from_name(&broker.condition));
+        }
         let mut brokers = Vec::new();
         for broker in metadata.brokers().filter(|broker| broker.is_active()) {
-            let condition = reported.get(&broker.id()).copied().unwrap_or(otherwise);
+            let condition = reported.get(&broker.id()).copied().unwrap_or(Condition::Unknown);
             if !condition.permits(permission) {
                 brokers.push((broker.id(), condition));
             }
         }
-        Unfit { brokers, is_checked }
+        Unfit { brokers, is_checked: true }
     }
 
     /// Forgets the brokers whose condition does not matter.

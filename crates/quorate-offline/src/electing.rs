@@ -2,16 +2,15 @@
 
 use quorate_admin::join_ids;
 use quorate_admin::log_ends::{LogEnd, Name, Refusal, Reported};
+use quorate_controller::balance::Reading;
+use quorate_controller::is_replica_lost;
 use quorate_core::message::ErrorCode;
 use quorate_metadata::{BROKER_RESOURCE, Metadata, NO_LEADER, Partition, PartitionId};
-use quorate_server::balance::Reading;
-use quorate_server::is_replica_lost;
 use quorate_wire::message::DEMOTED_CONFIG;
 use serde::Serialize;
 
 /// An offline partition and its copies.
 #[derive(Debug, Serialize)]
-#[non_exhaustive]
 pub struct Election {
     /// The partition's id.
     #[serde(skip)]
@@ -35,7 +34,6 @@ pub struct Election {
 /// One copy of a partition.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Replica {
     /// The broker id.
     pub broker: i32,

@@ -10,7 +10,6 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// The class of an [`Error`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ErrorKind {
     /// An option or the configuration is invalid, or a path names the wrong kind of file.
     Invalid,
@@ -37,7 +36,6 @@ pub enum ErrorKind {
 /// A failed operation. `Display` writes the message, then the next step on an indented line.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}{}", next_step.as_ref().map(|step| format!("\n  {step}")).unwrap_or_default())]
-#[non_exhaustive]
 pub struct Error {
     /// The class of the error.
     pub kind: ErrorKind,

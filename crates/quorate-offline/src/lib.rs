@@ -1,18 +1,17 @@
+//! **Internal to Quorate: do not depend on this crate.** Any release may change it.
+//!
 //! The logic of the `quorate` commands that work beside a node: formatting, reading the metadata,
 //! backups, disaster recovery, and the checks before a migration or a forced repair.
 //!
-//! **This crate is outside Quorate's API promise.** Any release may change it. The files that it
-//! reads and writes do stay compatible.
+//! The files that it reads and writes stay compatible.
 //!
 //! Functions take a [`FileSystem`](quorate_storage::FileSystem) and print nothing. They report
 //! [`Progress`] through a callback, and fail with an [`Error`] whose next step is in terms of the
 //! command. Only the code that touches files is generic, and the caller instantiates it.
 
 pub mod clock;
-#[doc(hidden)]
 pub mod conditions;
 pub mod directories;
-#[doc(hidden)]
 pub mod electing;
 mod error;
 pub mod format;

@@ -2,11 +2,12 @@
 
 use std::fmt::Display;
 
+use quorate_controller::{has_only_kafka_3, outdated_configs};
 use quorate_core::NodeId;
 use quorate_metadata::features::{self, KRAFT_VERSION, METADATA_VERSION};
 use quorate_metadata::{BROKER_RESOURCE, Metadata, MetadataVersion};
 use quorate_server::text::escape;
-use quorate_server::{Config, DryRun, has_only_kafka_3, outdated_configs};
+use quorate_server::{Config, DryRun};
 use quorate_storage::verify::{AtStart, Damage, Loss, verify};
 use quorate_storage::{FileSystem, LOG_DIR, meta_properties, quorum_state, repair};
 use quorate_wire::metadata::MetadataRecord;

@@ -1,16 +1,15 @@
 //! Decides which partitions a command may move, and what the operator must know first.
 
-#[doc(hidden)]
 pub mod copying;
 pub mod directories;
 pub mod risks;
 
 use std::collections::BTreeMap;
 
+use quorate_controller::balance::planner::{BrokerState, Layout, Partition};
+use quorate_controller::balance::{Kind, RATE, Selection, THROTTLED, hold, layout};
+use quorate_controller::format_registered;
 use quorate_metadata::{BROKER_RESOURCE, Metadata, TOPIC_RESOURCE};
-use quorate_server::balance::planner::{BrokerState, Layout, Partition};
-use quorate_server::balance::{Kind, RATE, Selection, THROTTLED, hold, layout};
-use quorate_server::format_registered;
 
 use crate::ErrorKind::Invalid;
 use crate::Result;
@@ -40,7 +39,6 @@ impl<'a> Task<'a> {
     }
 
     /// The same as [`Task::name`], for the stored plan.
-    #[doc(hidden)]
     pub fn kind(self) -> Kind {
         match self {
             Task::Rebalance => Kind::Rebalance,
@@ -56,19 +54,9 @@ impl<'a> Task<'a> {
     }
 
     /// Returns the planner's input without sizes, and warnings. `in_file` is the brokers' static
-    /// `min.insync.replicas`.
-    pub fn layout(
-        self,
-        metadata: &Metadata,
-        in_file: Option<usize>,
-    ) -> Result<(Layout, Vec<String>)> {
-        self.layout_holding(metadata, in_file, &[])
-    }
-
-    /// Like [`Task::layout`]. The `unfit` brokers neither gain nor lose replicas, which the warnings
+    /// `min.insync.replicas`. The `unfit` brokers neither gain nor lose replicas, which the warnings
     /// do not mention.
-    #[doc(hidden)]
-    pub fn layout_holding(
+    pub fn layout(
         self,
         metadata: &Metadata,
         in_file: Option<usize>,

@@ -1,8 +1,8 @@
 //! Removes secrets from metadata records before they are printed.
 
+use quorate_controller::secrets::is_secret;
 use quorate_metadata::BROKER_RESOURCE;
 use quorate_server::keys;
-use quorate_server::secrets::is_secret;
 use quorate_server::text::HIDDEN;
 use quorate_wire::metadata::MetadataRecord;
 

@@ -1,18 +1,16 @@
 //! The partitions, and the quorum, that would stop taking writes without some brokers.
 
-#[doc(hidden)]
 pub mod decision;
 
 use quorate_admin::Voters;
+use quorate_controller::is_replica_lost;
 use quorate_metadata::{Metadata, NO_LEADER};
-use quorate_server::is_replica_lost;
 use serde::Serialize;
 
 const MAX_LISTED: usize = 10_000;
 
 /// The partitions that would be offline or below their minimum ISR.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Impact {
     /// Those that would fare better with all their other replicas in sync.
     pub blocking: Partitions,
@@ -20,14 +18,11 @@ pub struct Impact {
     /// partition can be in both lists.
     pub unavoidable: Partitions,
     /// The number of partitions that would stay writable with one copy, but usually keep more.
-    #[doc(hidden)]
     pub single_copies: u64,
     /// Like `single_copies`, where the other replicas are lost, so that waiting does not help.
-    #[doc(hidden)]
     pub lasting_single_copies: u64,
     /// Those that are already offline or have too few working in-sync replicas, and to which the
     /// brokers' replicas could return. They do not prevent a stop, because a restart may be their cure.
-    #[doc(hidden)]
     pub prolonged: Partitions,
     /// Whether the minimum ISR of a partition was unknown.
     pub has_assumed: bool,
@@ -35,7 +30,6 @@ pub struct Impact {
 
 /// A count, and a bounded list.
 #[derive(Debug, Default, Serialize)]
-#[non_exhaustive]
 pub struct Partitions {
     /// The number of partitions.
     pub count: u64,
@@ -46,7 +40,6 @@ pub struct Partitions {
 /// A partition that would reject writes.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Affected {
     /// The topic name.
     pub topic: String,
@@ -59,16 +52,13 @@ pub struct Affected {
     /// Its minimum ISR, capped by the number of replicas.
     pub min_isr: usize,
     /// Its leader, if that would not learn of the stop, and so would keep waiting for the broker.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stalled_leader: Option<i32>,
 }
 
 /// The loss of the quorum's majority, where brokers are also voters.
-#[doc(hidden)]
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct QuorumLoss {
     /// The live voters that would remain.
     pub remaining: Vec<i32>,
@@ -103,7 +93,7 @@ pub fn min_isr(
     replicas: &[i32],
     in_file: impl FnMut() -> usize,
 ) -> usize {
-    quorate_server::balance::min_isr(metadata, topic, replicas, in_file)
+    quorate_controller::balance::min_isr(metadata, topic, replicas, in_file)
 }
 
 impl Impact {
@@ -120,7 +110,6 @@ impl Impact {
 
     /// Like [`Impact::of`]. The `stalled` brokers run, but do not keep up with the metadata log.
     /// The `unfit` ones must take over no partition, and so count only where they lead already.
-    #[doc(hidden)]
     pub fn beside_stalled(
         metadata: &Metadata,
         stopping: &[i32],

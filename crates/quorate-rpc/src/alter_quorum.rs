@@ -15,6 +15,7 @@ use crate::common::{change_responses, changed, check_cluster};
 const TARGET_TAG: u32 = 31000;
 
 /// The empty tagged field of `DescribedChanges` that marks a leader which replicates its target.
+/// Only the commands of release 0.1.5 and earlier read it.
 const REPLICATES_TARGET_TAG: u32 = 31000;
 
 /// Reads the target of a VotersRecord. A malformed field counts as none, because a Java replica
@@ -38,12 +39,6 @@ pub(crate) fn changes_tags() -> UnknownTags {
     let mut tags = UnknownTags::default();
     tags.push(REPLICATES_TARGET_TAG, Bytes::new());
     tags
-}
-
-/// Returns whether the described leader stores its target in the log, and continues that of the
-/// previous leader. Quorate 0.1.0 keeps the target in memory.
-pub fn replicates_target(changes: &wire::DescribedChanges) -> bool {
-    changes.unknown.get(REPLICATES_TARGET_TAG).is_some()
 }
 
 pub(crate) fn request_in(

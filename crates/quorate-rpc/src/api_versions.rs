@@ -161,13 +161,11 @@ pub struct Versions {
 
 impl Versions {
     /// Whether a Fetch to the peer may offer a stream.
-    #[doc(hidden)]
     pub fn has_streams(&self) -> bool {
         self.has_streams
     }
 
     /// Whether a ReadIndex request to the peer need not wait for the previous response.
-    #[doc(hidden)]
     pub fn has_concurrent_reads(&self) -> bool {
         self.has_concurrent_reads
     }

@@ -26,25 +26,21 @@ pub fn add_links(encoded: &mut Bytes, links: Vec<DescribedLink>) {
 }
 
 /// Adds the node's settings to the result of [`encode`].
-#[doc(hidden)]
 pub fn add_settings(encoded: &mut Bytes, settings: SharedSettings) {
     amend(encoded, |diagnostics| diagnostics.settings = Some(settings));
 }
 
 /// Adds the leader's voter pool to the result of [`encode`].
-#[doc(hidden)]
 pub fn add_pool(encoded: &mut Bytes, pool: DescribedPool) {
     amend(encoded, |diagnostics| diagnostics.pool = Some(pool));
 }
 
 /// Notes in the result of [`encode`] that the node has found damaged data.
-#[doc(hidden)]
 pub fn add_damage(encoded: &mut Bytes) {
     amend(encoded, |diagnostics| diagnostics.has_found_damage = true);
 }
 
 /// Adds the node's free disk space, and the time left for a certificate that is due for renewal.
-#[doc(hidden)]
 pub fn add_resources(encoded: &mut Bytes, free_bytes: Option<u64>, certificate: Option<Duration>) {
     let saturate = |number: u128| i64::try_from(number).unwrap_or(i64::MAX);
     amend(encoded, |diagnostics| {
@@ -70,16 +66,17 @@ pub fn encode(
 ) -> Option<Bytes> {
     let mut diagnostics = ReplicaDiagnostics::default();
     for alarm in alarms {
-        let mut described = DescribedAlarm::default();
-        described.code = alarm.kind.code().to_owned();
-        described.node_id = alarm.node.0;
-        described.message = alarm.message;
+        let described = DescribedAlarm {
+            code: alarm.kind.code().to_owned(),
+            node_id: alarm.node.0,
+            message: alarm.message,
+            ..Default::default()
+        };
         diagnostics.alarms.push(described);
     }
     for (epoch, leader) in leaders {
-        let mut described = DescribedLeader::default();
-        described.epoch = epoch.0;
-        described.leader_id = leader.0;
+        let described =
+            DescribedLeader { epoch: epoch.0, leader_id: leader.0, ..Default::default() };
         diagnostics.leaders.push(described);
     }
     let mut bytes = BytesMut::new();

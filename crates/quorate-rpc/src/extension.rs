@@ -31,7 +31,6 @@ pub const ELECTION_WAIT: Duration = Duration::from_secs(10);
 
 /// A request of an extension API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ExtensionRequest {
     /// Requests a confirmed read index.
     ReadIndex,
@@ -59,16 +58,13 @@ pub enum ExtensionRequest {
     /// Requests the progress of the node's state machine.
     DescribeApply,
     /// DescribeApply as a leader's routine check of its voter pool.
-    #[doc(hidden)]
     CheckFitness,
     /// ReadIndex from a voter that counts towards the majority.
-    #[doc(hidden)]
     VoterReadIndex(Requester),
 }
 
 /// The response to an [`ExtensionRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 #[expect(clippy::large_enum_variant, reason = "a Box would change a public type")]
 pub enum ExtensionResponse {
     /// The leader's epoch and the read index.
@@ -174,19 +170,22 @@ impl ExtensionRequest {
                 frame(REQUEST_HEADER_VERSION, &header, &body)
             }
             ExtensionRequest::ProbePeers => {
-                let mut body = ProbePeersRequest::default();
-                body.cluster_id = cluster_id;
+                let body = ProbePeersRequest { cluster_id, ..Default::default() };
                 frame(REQUEST_HEADER_VERSION, &header, &body)
             }
             ExtensionRequest::DescribeBrokers { only } => {
-                let mut body = DescribeBrokersRequest::default();
-                body.broker_id = only.map_or(-1, |id| id.0);
+                let body = DescribeBrokersRequest {
+                    broker_id: only.map_or(-1, |id| id.0),
+                    ..Default::default()
+                };
                 frame(REQUEST_HEADER_VERSION, &header, &body)
             }
             ExtensionRequest::DescribeApply | ExtensionRequest::CheckFitness => {
-                let mut body = DescribeApplyRequest::default();
-                body.is_fitness_check = matches!(self, ExtensionRequest::CheckFitness);
-                body.cluster_id = cluster_id;
+                let body = DescribeApplyRequest {
+                    is_fitness_check: matches!(self, ExtensionRequest::CheckFitness),
+                    cluster_id,
+                    ..Default::default()
+                };
                 frame(REQUEST_HEADER_VERSION, &header, &body)
             }
         }

@@ -1,3 +1,5 @@
+//! **Internal to Quorate: do not depend on this crate.** Any release may change it.
+//!
 //! Converts between Kafka's Raft RPCs on the wire and the messages of `quorate-core`.
 //!
 //! [`server`] handles incoming requests, and [`client`] handles outgoing ones.
@@ -8,7 +10,6 @@
 
 pub mod alter_quorum;
 pub mod api_versions;
-#[doc(hidden)]
 pub mod audit;
 pub mod client;
 pub mod create_snapshot;
@@ -18,7 +19,6 @@ pub mod records;
 pub mod sasl;
 pub mod server;
 pub mod service;
-#[doc(hidden)]
 pub mod stream;
 pub mod update_features;
 
@@ -34,7 +34,6 @@ mod remove_voter;
 mod update_voter;
 mod vote;
 
-#[doc(hidden)]
 pub use describe_replica::reason_in;
 use quorate_core::message::Request;
 pub use quorate_wire::message::ApiKey;

@@ -59,7 +59,6 @@ enum State {
 }
 
 /// The action for a frame. Frames to send include their size prefix.
-#[non_exhaustive]
 pub enum Step {
     /// Respond to the frame as to any ApiVersions request.
     ApiVersions,
@@ -77,7 +76,6 @@ pub enum Step {
 
 /// The end of a failed login. Send the response, which may be empty, and close the connection.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Rejection {
     /// The last frame.
     pub response: Vec<Bytes>,

@@ -46,14 +46,12 @@ impl ApiSpec {
     }
 
     /// Describes an extension API that a service handles.
-    #[doc(hidden)]
     pub fn extension(api: ExtensionApi) -> ApiSpec {
         let versions = extension::VERSION..=extension::VERSION;
         ApiSpec { versions, extension: Some(api), ..ApiSpec::new(authorized_as(api)) }
     }
 
     /// The key on the wire.
-    #[doc(hidden)]
     pub fn key(&self) -> i16 {
         self.extension.map_or(self.api.code(), ExtensionApi::code)
     }
@@ -155,7 +153,6 @@ pub trait Authorizer: Send + Sync {
     fn authorize(&self, api: ApiKey, context: &RequestContext) -> Result<(), ErrorCode>;
 
     /// Checks a request of an extension API, as the API under whose name it is authorized.
-    #[doc(hidden)]
     fn authorize_extension(
         &self,
         api: ExtensionApi,
@@ -229,7 +226,6 @@ impl ServiceRequest {
 
     /// The key on the wire. For an [extension API](ApiSpec::extension), it is not that of
     /// [`ServiceRequest::api`].
-    #[doc(hidden)]
     pub fn key(&self) -> i16 {
         self.key
     }

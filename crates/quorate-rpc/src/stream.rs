@@ -9,9 +9,10 @@ use crate::extension::{REQUEST_HEADER_VERSION, RESPONSE_HEADER_VERSION};
 
 /// The part that a Fetch request plays in a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Mark {
+    /// Its sender accepts pushes before the response.
     Offer = 31000,
+    /// It acknowledges pushes, and gets no response.
     Acknowledgement = 31001,
 }
 

@@ -26,7 +26,6 @@ impl SecurityError {
     }
 
     /// Returns the subject, the cause and the next step.
-    #[doc(hidden)]
     pub fn parts(&self) -> (&str, &str, &str) {
         (&self.subject, &self.cause, &self.next_step)
     }

@@ -41,7 +41,6 @@ pub struct JvmOptions {
 
 impl JvmOptions {
     /// The variables from which Kafka's scripts and the JVM take options. Later ones take precedence.
-    #[doc(hidden)]
     pub const VARIABLES: [&str; 10] = [
         "JAVA_TOOL_OPTIONS",
         "JDK_JAVA_OPTIONS",
@@ -102,7 +101,6 @@ impl JvmOptions {
     }
 
     /// Tells whether [`JvmOptions::set_current`] was called, so that this process replaces a JVM.
-    #[doc(hidden)]
     pub fn are_from_command_line() -> bool {
         COMMAND_LINE.get().is_some()
     }
@@ -128,13 +126,11 @@ impl JvmOptions {
     }
 
     /// Splits one of the JVM's own variables into words.
-    #[doc(hidden)]
     pub fn split_variable(text: &str) -> Vec<String> {
         words::split_variable(text)
     }
 
     /// Splits an argument file into words.
-    #[doc(hidden)]
     pub fn split(text: &str) -> Vec<String> {
         words::split(text)
     }
@@ -155,25 +151,21 @@ impl JvmOptions {
     }
 
     /// Returns the name and the value of each system property.
-    #[doc(hidden)]
     pub fn properties(&self) -> impl Iterator<Item = (&str, &str)> {
         self.properties.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
     /// Returns the native agents, and the files of options that were not read.
-    #[doc(hidden)]
     pub fn opaque(&self) -> &[String] {
         &self.opaque
     }
 
     /// Returns the properties that were skipped because they are not in `KAFKA_OPTS`.
-    #[doc(hidden)]
     pub fn misplaced(&self) -> &[&'static str] {
         &self.misplaced
     }
 
     /// Returns the reason why the JVM's default trust store cannot be used. Reads the store.
-    #[doc(hidden)]
     pub fn trust_store_error(&self) -> Option<SecurityError> {
         self.named_trust_store().next()?;
         ClientTls::new(&Settings::new(self.named_trust_store())).err()
@@ -183,7 +175,6 @@ impl JvmOptions {
     /// CAs replace it. `NONE` names a store without a file, such as a hardware token.
     ///
     /// Differs from Kafka: Java also falls back to its own CAs if it may not read the file.
-    #[doc(hidden)]
     pub fn is_trust_store_missing(&self) -> bool {
         let path = self.get(TRUST_STORE).map(str::trim).filter(|path| *path != "NONE");
         path.is_some_and(|path| matches!(Path::new(path).try_exists(), Ok(false)))

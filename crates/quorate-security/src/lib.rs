@@ -6,10 +6,8 @@
 mod error;
 mod finding;
 #[cfg(feature = "http")]
-#[doc(hidden)]
 pub mod http;
 mod jvm;
-#[doc(hidden)]
 pub mod pattern;
 pub mod sasl;
 mod secret;
@@ -17,7 +15,6 @@ mod settings;
 pub mod tls;
 
 pub use error::SecurityError;
-#[doc(hidden)]
 pub use finding::{Finding, Impact};
 pub use jvm::JvmOptions;
 pub use rustls;

@@ -109,7 +109,6 @@ fn read_text(path: &std::path::Path) -> std::io::Result<crate::Secret> {
 }
 
 /// Runs the JAAS parsers and the parser of Kerberos rules on `text`, for the fuzz target.
-#[doc(hidden)]
 pub fn fuzz_parsers(text: &str) {
     jaas::fuzz(text);
     kerberos::fuzz(text);

@@ -36,7 +36,6 @@ impl Settings {
 
     /// Makes inline stores reload like files. `lookup` returns the present value of each of some
     /// full keys, or a reason without secrets. Every reload calls it, and it may block.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_lookup(
         self,

@@ -37,11 +37,9 @@ pub use self::name::distinguished_name;
 pub use self::notice::{Expiry, Notice, Severity};
 use self::options::{ClientAuth, Options};
 use self::reload::{Reloading, Stores};
-#[doc(hidden)]
 pub use self::revocation::{RevocationReport, RevocationWatch};
 pub use self::rules::PrincipalRules;
 pub(crate) use self::store::private_key;
-#[doc(hidden)]
 pub use self::verifier::REVOCATION_POLL_INTERVAL;
 use self::verifier::{Checks, ClientVerifier, ServerVerifier};
 use crate::{SecurityError, Settings};
@@ -91,7 +89,6 @@ impl ServerTls {
 
     /// The configuration for a client, whose handshake never blocks. The connection must not be
     /// used before [`ServerTls::poll_revocation`] has succeeded.
-    #[doc(hidden)]
     pub fn deferring_config(&self, hello: &ClientHello<'_>) -> Arc<ServerConfig> {
         let is_usual = |group: &NamedGroup| [X25519.name(), SECP256R1.name()].contains(group);
         if hello.named_groups().is_none_or(|groups| groups.iter().any(is_usual)) {
@@ -105,7 +102,6 @@ impl ServerTls {
 
     /// Finishes the checks of a handshake with [`ServerTls::deferring_config`]. It wakes no task:
     /// while it is pending, call it again after [`REVOCATION_POLL_INTERVAL`].
-    #[doc(hidden)]
     pub fn poll_revocation(
         &self,
         chain: Option<&[CertificateDer<'_>]>,
@@ -115,7 +111,6 @@ impl ServerTls {
 
     /// Follows the status of a completed handshake's chain, if revocation is checked. It verifies
     /// the chain again. `peer` names the connection in the log.
-    #[doc(hidden)]
     pub fn watch_revocation(
         &self,
         chain: Option<&[CertificateDer<'_>]>,
@@ -125,7 +120,6 @@ impl ServerTls {
     }
 
     /// Returns `None` if revocation is not checked, or before the first reload. Does not block.
-    #[doc(hidden)]
     pub fn revocation_report(&self) -> Option<RevocationReport> {
         self.shared.revocation_report()
     }
@@ -227,13 +221,11 @@ impl ClientTls {
     }
 
     /// See [`ServerTls::deferring_config`].
-    #[doc(hidden)]
     pub fn deferring_config(&self) -> Arc<ClientConfig> {
         self.shared.deferring()
     }
 
     /// See [`ServerTls::poll_revocation`].
-    #[doc(hidden)]
     pub fn poll_revocation(
         &self,
         chain: Option<&[CertificateDer<'_>]>,
@@ -242,7 +234,6 @@ impl ClientTls {
     }
 
     /// See [`ServerTls::watch_revocation`].
-    #[doc(hidden)]
     pub fn watch_revocation(
         &self,
         chain: Option<&[CertificateDer<'_>]>,
@@ -252,7 +243,6 @@ impl ClientTls {
     }
 
     /// See [`ServerTls::revocation_report`].
-    #[doc(hidden)]
     pub fn revocation_report(&self) -> Option<RevocationReport> {
         self.shared.revocation_report()
     }

@@ -8,7 +8,7 @@ use std::thread;
 
 use quorate_controller::monitor::{BrokerMonitor, Listener, Observation, ProbeTarget};
 use quorate_network::{Limits, Probe, ProbeState, Resolver};
-use quorate_node::Handle;
+use quorate_node::raw::Handle;
 use rustix::process::{Resource, getrlimit};
 use tokio::runtime;
 use tokio::sync::oneshot;

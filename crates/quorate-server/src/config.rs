@@ -63,7 +63,7 @@ pub struct Config {
     /// `controller.quorum.auto.join.enable`: this node adds itself to the voters.
     pub(crate) auto_join: bool,
     /// `quorate.voters.*`.
-    pub(crate) voter_policy: Option<quorate_node::VoterPolicy>,
+    pub(crate) voter_policy: Option<quorate_node::raw::VoterPolicy>,
     /// See [`Config::sample_mbeans`].
     pub(crate) samples_mbeans: bool,
     /// `controller.quorum.*`.
@@ -83,7 +83,6 @@ pub struct Config {
     /// Warnings about unknown keys and questionable values, one line each.
     pub warnings: Vec<String>,
     /// Those of the `warnings` from [`Config::check`] that prevent a migration from Java.
-    #[doc(hidden)]
     pub security_problems: Vec<String>,
 }
 
@@ -144,7 +143,6 @@ impl Config {
 
     /// Reads only `process.roles`, so the rest of the file can be a broker's. The list is empty if
     /// the key is not set.
-    #[doc(hidden)]
     pub fn read_roles(file: &Path, overrides: &[(&str, &str)]) -> Result<Vec<String>, Error> {
         const KEY: &str = "process.roles";
         let mut properties = Properties::read_unresolved(file, overrides, "check its path")?;
@@ -207,7 +205,6 @@ impl Config {
     }
 
     /// Makes the server sample Kafka's metrics, even if no listener serves them.
-    #[doc(hidden)]
     pub fn sample_mbeans(&mut self) {
         self.samples_mbeans = true;
     }
@@ -225,7 +222,6 @@ impl Config {
     }
 
     /// Returns the addresses that the controller advertises or binds, which can be wildcards.
-    #[doc(hidden)]
     pub fn own_endpoints(&self) -> Vec<Endpoint> {
         let bound = self.listeners.bind.iter().map(|listener| match listener.host.as_str() {
             "" => Endpoint::new("0.0.0.0", listener.port),

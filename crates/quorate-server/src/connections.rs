@@ -6,7 +6,7 @@ use std::sync::mpsc;
 use std::thread;
 
 use quorate_network::Limits;
-use quorate_node::NodeConfig;
+use quorate_node::raw::NodeConfig;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::{info, warn};
 

@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind};
 
 use quorate_controller::Controller;
 use quorate_core::Endpoint;
-use quorate_node::StateMachine as _;
+use quorate_node::raw::StateMachine as _;
 use quorate_storage::FileSystem;
 
 use self::disk::ScratchFs;

@@ -34,13 +34,11 @@ impl Error {
     }
 
     /// Returns the description of what went wrong, without the next step.
-    #[doc(hidden)]
     pub fn message(&self) -> &str {
         &self.message
     }
 
     /// Returns the advice for an operator.
-    #[doc(hidden)]
     pub fn next_step(&self) -> Option<&str> {
         self.next_step.as_deref()
     }

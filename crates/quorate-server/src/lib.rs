@@ -22,36 +22,25 @@ mod dry_run;
 mod error;
 mod exposure;
 mod http;
-#[doc(hidden)]
 pub mod process;
 mod server;
 pub mod text;
 pub mod uuid;
 mod workload;
 
-#[doc(hidden)]
 pub use config::client::ClientConfig;
-pub use config::client::{client_kerberos_environment, load_connector};
+pub use config::client::load_connector;
 pub use config::exporters::is_exporter_agent;
 pub use config::listeners::split_host_port;
 pub use config::report::Setting;
 pub use config::{Config, keys};
-#[doc(hidden)]
 pub use dry_run::DryRun;
 pub use error::{Error, ErrorKind};
-#[doc(hidden)]
 pub use http::count_dropped_log_lines;
-#[doc(hidden)]
 pub use http::inspector::Inspector;
-#[doc(hidden)]
 pub use http::status::{plan_as_json, pool_as_json};
 pub use quorate_controller::Loggers;
 pub use quorate_controller::Statistics;
-#[doc(hidden)]
-pub use quorate_controller::{
-    Condition, OutdatedConfig, Permission, balance, describe_metadata, format_registered,
-    has_only_kafka_3, is_replica_lost, outdated_configs, secrets, units,
-};
 pub use quorate_network::Connector;
 pub use server::Server;
 pub use workload::Workload;

@@ -26,7 +26,6 @@ pub(crate) const JMX_PORTS: [&str; 3] = [
 
 /// A difference from a Java controller that needs no correction of the configuration.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Change {
     /// A description of the difference.
     pub message: String,
@@ -36,7 +35,6 @@ pub struct Change {
 
 impl Config {
     /// Lists the changes for a node with the JVM options of this process.
-    #[doc(hidden)]
     pub fn process_changes(&self) -> Vec<Change> {
         changes(&JvmOptions::current())
     }

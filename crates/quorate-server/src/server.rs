@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_controller::{Controller, CredentialView, Loggers, Statistics, UnsupportedLevel};
 use quorate_core::{Epoch, ListenerName, NodeId};
 use quorate_network::{Connector, Limits, ListenerSecurity};
-use quorate_node::{Directory, Node, NodeBuilder, OpenError, StartError};
+use quorate_node::raw::{Directory, Node, NodeBuilder, OpenError, StartError};
 use quorate_security::Finding;
 use quorate_storage::fs::FileSystem;
 use quorate_storage::{StorageError, repair};
@@ -118,14 +118,12 @@ impl Server {
     }
 
     /// Returns a handle that describes this server's state.
-    #[doc(hidden)]
     pub fn inspector(&self) -> Inspector {
         Inspector::new(self.node.handle().clone(), self.statistics(), self.http.as_ref())
     }
 
     /// Waits for a committed feature level above this node's range. The node then does not act as
     /// the controller, and the caller should shut it down. Returns `None` if it stops first.
-    #[doc(hidden)]
     pub async fn unsupported_level(&self) -> Option<Error> {
         let level = self.unsupported.clone().wait_for(Option::is_some).await.ok()?.clone()?;
         let step = "keep the directory, and start the release of Kafka or Quorate that ran on it \

@@ -7,7 +7,7 @@ use crate::Error;
 
 /// Generates an id that is not reserved. It contains no `-`, so it is never mistaken for a flag.
 pub fn random() -> Result<DirectoryId, Error> {
-    quorate_node::random_directory_id().map_err(unavailable)
+    quorate_node::raw::random_directory_id().map_err(unavailable)
 }
 
 /// Returns random bytes from the operating system.

@@ -13,7 +13,6 @@
 mod checked;
 mod clients;
 mod history;
-#[doc(hidden)]
 pub mod leases;
 mod reports;
 

@@ -12,7 +12,6 @@ mod checkers;
 mod cluster;
 mod evidence;
 mod history;
-#[doc(hidden)]
 pub mod incidents;
 mod model;
 mod plans;
@@ -40,7 +39,6 @@ use crate::workload::Workload;
 
 /// The workload in which every node runs the Kafka controller.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Controllers {
     has_early_fencing: bool,
     has_moves: bool,
@@ -50,7 +48,6 @@ pub struct Controllers {
 
 impl Controllers {
     /// The workload of [`SCENARIO`], [`FENCING`], [`MOVES`], [`DISKS`] or [`IMPAIRED`].
-    #[doc(hidden)]
     pub fn of(scenario: &str) -> Controllers {
         Controllers {
             has_early_fencing: scenario == FENCING.name,
@@ -61,7 +58,6 @@ impl Controllers {
     }
 
     /// The workload of [`FENCING`].
-    #[doc(hidden)]
     pub fn with_early_fencing() -> Controllers {
         Controllers::of(FENCING.name)
     }

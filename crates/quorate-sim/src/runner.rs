@@ -114,7 +114,6 @@ pub fn run_many(
 }
 
 /// Like [`run_many`], from the seed `first`.
-#[doc(hidden)]
 pub fn run_many_from(
     first: u64,
     scenario: &'static Scenario,

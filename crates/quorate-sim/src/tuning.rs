@@ -30,13 +30,15 @@ pub(crate) struct Tuning {
 impl Tuning {
     pub(crate) fn new(plan: &Plan, seed: u64) -> Tuning {
         let has_snapshots = plan.snapshots.every > 0;
-        let mut limits = Limits::default();
-        limits.tail_bytes = plan.disk.tail_bytes;
-        limits.retention_interval = Duration::from_micros(plan.snapshots.clean_every.max(MS));
-        // No grace period is the hardest case for fetchers.
-        limits.new_snapshot_grace = Duration::ZERO;
-        limits.served_snapshot_grace = Duration::ZERO;
-        limits.scrub_interval = Duration::from_secs(4);
+        let mut limits = Limits {
+            tail_bytes: plan.disk.tail_bytes,
+            retention_interval: Duration::from_micros(plan.snapshots.clean_every.max(MS)),
+            // No grace period is the hardest case for fetchers.
+            new_snapshot_grace: Duration::ZERO,
+            served_snapshot_grace: Duration::ZERO,
+            scrub_interval: Duration::from_secs(4),
+            ..Default::default()
+        };
         if !plan.schedule.iter().any(|(_, it)| matches!(it, Action::Rot { live: true, .. })) {
             limits.scrub_bytes_per_second = 0;
         }

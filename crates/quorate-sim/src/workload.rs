@@ -32,7 +32,6 @@ pub trait Workload: Clone + Send + Sync + 'static {
     }
 
     /// The clients of a state machine that is a service. Only this crate can implement it.
-    #[doc(hidden)]
     fn service(&self, _plan: &Plan, _seed: u64) -> Option<Simulation<Self::Machine>> {
         None
     }

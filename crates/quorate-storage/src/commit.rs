@@ -191,13 +191,11 @@ impl<F: FileSystem> Committer<F> {
     }
 
     /// Records durably that a recovery has replaced this log's quorum.
-    #[doc(hidden)]
     pub fn retire(&mut self) -> Result<(), StorageError> {
         self.unless_failed(|this| crate::retired::write(&this.fs, &this.log_dir))
     }
 
     /// Stores or removes durably that this log has met another history.
-    #[doc(hidden)]
     pub fn store_contradiction(
         &mut self,
         contradiction: Option<Contradiction>,

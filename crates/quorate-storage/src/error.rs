@@ -133,7 +133,6 @@ impl StorageError {
     }
 
     /// Describes the error without the advice for the operator of a node.
-    #[doc(hidden)]
     pub fn without_advice(&self) -> String {
         let mut text = self.to_string();
         match self {

@@ -50,17 +50,14 @@ pub trait FileSystem: Clone + Debug + Send + Sync + 'static {
         self.open(path, OpenHow::Read).map(|_| true)
     }
     /// When a file was last written or copied here, in milliseconds since 1970, if that is known.
-    #[doc(hidden)]
     fn changed_ms(&self, _path: &Path) -> Option<i64> {
         None
     }
     /// The space that this process can still use on the disk of a directory, if that is known.
-    #[doc(hidden)]
     fn free_bytes(&self, _dir: &Path) -> Option<u64> {
         None
     }
     /// Describes a path, following symbolic links. The default has no modification times.
-    #[doc(hidden)]
     fn stat(&self, path: &Path) -> io::Result<Stat> {
         let is_dir = self.list(path).is_ok();
         Ok(Stat::without_time(if is_dir {
@@ -72,13 +69,16 @@ pub trait FileSystem: Clone + Debug + Send + Sync + 'static {
 }
 
 /// The result of [`FileSystem::stat`]. A pipe or a device is neither a directory nor a file.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Stat {
+    /// Whether it is a directory.
     pub is_dir: bool,
+    /// Whether it is a regular file.
     pub is_file: bool,
+    /// Its size in bytes.
     pub len: u64,
+    /// The time of its last change.
     pub modified: SystemTime,
 }
 

@@ -75,7 +75,6 @@ pub(crate) fn write<F: FileSystem>(
 /// # Errors
 ///
 /// An I/O error.
-#[doc(hidden)]
 pub fn last_identity<F: FileSystem>(
     fs: &F,
     dir: &Path,

@@ -1,3 +1,5 @@
+//! **Internal to Quorate: do not depend on this crate.** Any release may change it.
+//!
 //! Kafka's metadata log directory: segments, quorum-state and group commit.
 //!
 //! # Write barriers
@@ -64,7 +66,6 @@
 
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
 pub mod backup;
 pub mod checkpoint;
 mod commit;
@@ -72,12 +73,10 @@ mod committed;
 mod contradiction;
 mod epoch_checkpoint;
 mod error;
-#[doc(hidden)]
 pub mod format;
 pub mod fs;
 mod last_run;
 mod log;
-#[doc(hidden)]
 pub mod log_dir;
 mod log_files;
 #[cfg(any(test, feature = "testing"))]
@@ -105,7 +104,6 @@ mod segment;
 mod small_file;
 mod snapshot;
 mod store;
-#[doc(hidden)]
 pub mod survivor;
 mod synced;
 mod tail;
@@ -113,15 +111,12 @@ mod thread;
 pub mod verify;
 
 pub use commit::{Committer, EncodedBatch, StoreWrite};
-#[doc(hidden)]
 pub use committed::CommittedFile;
 pub use error::StorageError;
 pub use fs::{File, FileSystem, OpenHow};
-#[doc(hidden)]
 pub use last_run::last_identity;
 pub use log::RollLimits;
 pub use log_files::{BatchFile, FoundBatch, LogFiles, Unsound, read_log};
-#[doc(hidden)]
 pub use quorate_core::history::Committed;
 pub use reader::LogReader;
 pub use real_fs::{RealFile, RealFs, RealLock};
@@ -136,7 +131,7 @@ pub use snapshot::{
 };
 pub use store::{LOG_DIR, Opened, Options, Store};
 pub use tail::{Tail, TailRead};
-pub use thread::{StoreEvent, Submitter, start, start_timed};
+pub use thread::{StoreEvent, Submitter, start};
 
 #[cfg(test)]
 mod tests;

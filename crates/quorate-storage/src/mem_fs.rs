@@ -149,7 +149,6 @@ enum DirChange {
 
 impl MemFs {
     /// Limits the total size of the files. A write that would exceed it fails.
-    #[doc(hidden)]
     pub fn set_capacity(&self, bytes: u64) {
         self.lock_disk().capacity = Some(bytes);
     }

@@ -7,7 +7,6 @@ const WHITESPACE: [char; 3] = [' ', '\t', '\x0c'];
 
 /// One key and its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Property {
     /// The key, with escapes decoded.
     pub key: String,
@@ -20,7 +19,6 @@ pub struct Property {
 /// A `\u` without four hexadecimal digits, which is the only possible syntax error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(r"\u is not followed by four hexadecimal digits; write a literal backslash as \\")]
-#[non_exhaustive]
 pub struct SyntaxError {
     /// The line on which the property starts, counted from 1.
     pub line: usize,

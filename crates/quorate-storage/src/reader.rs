@@ -44,19 +44,16 @@ impl<F: FileSystem> LogReader<F> {
     }
 
     /// The committed offset that the directory had when it was opened.
-    #[doc(hidden)]
     pub fn committed_at_open(&self) -> Committed {
         self.committed
     }
 
     /// The contradiction that the directory had when it was opened.
-    #[doc(hidden)]
     pub fn contradiction_at_open(&self) -> Option<Contradiction> {
         self.contradiction
     }
 
     /// The batch that contains this offset, if it is in the log and readable.
-    #[doc(hidden)]
     pub fn batch_at(&self, offset: Offset) -> Option<Bytes> {
         self.read(offset, Offset(i64::MAX), 0).ok()?.pop()
     }

@@ -67,7 +67,6 @@ fn close_later(file: fs::File) {
 
 impl RealFs {
     /// Whether a process holds the lock on this file. It neither creates nor locks the file.
-    #[doc(hidden)]
     pub fn is_locked(&self, path: &Path) -> io::Result<bool> {
         let mut held = held();
         let found = fs::metadata(path).and_then(|it| {

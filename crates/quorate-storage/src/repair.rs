@@ -29,7 +29,6 @@ pub const MARKER_FILE: &str = "quorate-under-repair-do-not-remove.log.swap";
 
 /// The reason why a directory is under repair.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Repair {
     /// A description of the damage, without control characters.
     pub reason: String,
@@ -92,7 +91,6 @@ impl Repair {
 
 /// The state in which a start would leave a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Inspection {
     /// The repair that is in progress or would begin.
     pub repair: Option<Repair>,
@@ -124,7 +122,6 @@ pub fn begin<F: FileSystem>(fs: &F, dir: &Path) -> Result<(), StorageError> {
 /// # Errors
 ///
 /// An I/O error in `dir`.
-#[doc(hidden)]
 pub fn former_directory<'a, F: FileSystem>(
     fs: &F,
     dir: &Path,

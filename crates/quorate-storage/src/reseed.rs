@@ -23,7 +23,6 @@ use crate::{checkpoint, quorum_state, small_file, synced};
 const MARKER_FILE: &str = "quorate-recovery";
 
 /// The recovery tools keep facts for a later recovery in this file.
-#[doc(hidden)]
 pub const HISTORY_FILE: &str = "quorate-recovery-history";
 
 /// The new `meta.properties` until the installation is complete.
@@ -31,7 +30,6 @@ const UNFINISHED_FILE: &str = "meta.properties.unfinished";
 
 /// The recovery that was last installed in a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Marker {
     /// The tag of the installation.
     pub tag: String,
@@ -59,7 +57,6 @@ pub fn marker<F: FileSystem>(fs: &F, dir: &Path) -> Result<Option<Marker>, Stora
 }
 
 /// Fails if an [`install`] has begun in the data directory `dir` and has not finished.
-#[doc(hidden)]
 pub fn check_finished<F: FileSystem>(fs: &F, dir: &Path) -> Result<(), StorageError> {
     // The prefix includes the file's temporary name. The caller's next step reports an I/O error.
     match fs.list(dir).into_iter().flatten().find(|name| name.starts_with(UNFINISHED_FILE)) {
@@ -73,7 +70,6 @@ pub fn check_finished<F: FileSystem>(fs: &F, dir: &Path) -> Result<(), StorageEr
 }
 
 /// Replaces the [`HISTORY_FILE`] of the data directory `dir` atomically and durably.
-#[doc(hidden)]
 pub fn write_history<F: FileSystem>(
     fs: &F,
     dir: &Path,
@@ -208,7 +204,6 @@ pub fn install<F: FileSystem>(
 
 /// Like [`install`], for a snapshot that is not in memory. `write_snapshot` writes it durably into
 /// the given log directory, in place of the seed's.
-#[doc(hidden)]
 pub fn install_with<F: FileSystem, E: From<StorageError>>(
     fs: &F,
     dir: &Path,

@@ -35,7 +35,6 @@ struct Cursor {
 
 /// The result of [`Scrubber::step`].
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum ScrubStep {
     /// The data read in this step is sound.
     Checked {

@@ -72,7 +72,6 @@ impl<F: FileSystem> Snapshots<F> {
     }
 
     /// Makes new snapshots fail before they take the last space of a log with such segments.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_reserve_for(self, segment_bytes: u64) -> Snapshots<F> {
         let reserve_bytes = segment_bytes.saturating_mul(RESERVED_SEGMENTS).min(MAX_RESERVE_BYTES);
@@ -80,13 +79,11 @@ impl<F: FileSystem> Snapshots<F> {
     }
 
     /// The space that snapshots leave to the log.
-    #[doc(hidden)]
     pub fn reserve_bytes(&self) -> u64 {
         self.reserve_bytes
     }
 
     /// The free space of the disk, if it is known.
-    #[doc(hidden)]
     pub fn free_bytes(&self) -> Option<u64> {
         self.fs.free_bytes(&self.log_dir)
     }

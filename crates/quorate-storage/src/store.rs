@@ -171,13 +171,11 @@ impl<F: FileSystem> Store<F> {
     /// # Errors
     ///
     /// An I/O error.
-    #[doc(hidden)]
     pub fn await_other_voters(&mut self) -> Result<bool, StorageError> {
         self.committer.await_other_voters(self.is_new)
     }
 
     /// Whether the directory was [retired](Committer::retire) when it was opened.
-    #[doc(hidden)]
     pub fn is_retired(&self) -> bool {
         self.is_retired
     }
@@ -188,7 +186,6 @@ impl<F: FileSystem> Store<F> {
     /// # Errors
     ///
     /// An I/O error.
-    #[doc(hidden)]
     pub fn release_contradiction(&mut self) -> Result<(), StorageError> {
         if self.contradiction.take().is_some() {
             self.committer.store_contradiction(None)?;
@@ -196,14 +193,7 @@ impl<F: FileSystem> Store<F> {
         Ok(())
     }
 
-    /// The last LeaderChange record that recovery found in the log, and its offset.
-    #[doc(hidden)]
-    pub fn last_leader_change(&self) -> Option<&(Offset, ControlRecord)> {
-        self.leader_changes.last()
-    }
-
     /// That record, after the first one of the unbroken run of records with the same voters.
-    #[doc(hidden)]
     pub fn leader_changes(&self) -> &[(Offset, ControlRecord)] {
         &self.leader_changes
     }
@@ -237,7 +227,6 @@ impl<F: FileSystem> Store<F> {
 
     /// Returns the writer of the committed offset, which can run concurrently with the commit
     /// thread. Use one at a time.
-    #[doc(hidden)]
     pub fn committed_file(&self) -> CommittedFile<F> {
         CommittedFile::new(self.fs.clone(), &self.dir.join(LOG_DIR), self.reader())
     }
@@ -257,7 +246,6 @@ impl<F: FileSystem> Store<F> {
     /// # Errors
     ///
     /// See [`close`](Store::close).
-    #[doc(hidden)]
     pub fn close_at(mut self, committed: Committed) -> Result<(), StorageError> {
         if committed.offset > Offset::ZERO {
             self.committer.record_stop(self.committed_file(), committed)?;

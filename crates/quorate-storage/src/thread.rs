@@ -47,24 +47,12 @@ const TIDY_AFTER: Duration = Duration::from_secs(1);
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Starts a store's commit thread. `on_event` runs on that thread and should return quickly.
+/// `on_synced` gets the duration of each group of writes, including its sync.
 ///
 /// # Errors
 ///
 /// The thread cannot be spawned.
 pub fn start<F: FileSystem>(
-    store: Store<F>,
-    on_event: impl Fn(StoreEvent) + Send + 'static,
-) -> Result<(Submitter, LogReader<F>), StorageError> {
-    start_timed(store, on_event, |_| {})
-}
-
-/// Like [`start`], and passes the duration of each group of writes, including its sync, to
-/// `on_synced`.
-///
-/// # Errors
-///
-/// The thread cannot be spawned.
-pub fn start_timed<F: FileSystem>(
     store: Store<F>,
     on_event: impl Fn(StoreEvent) + Send + 'static,
     on_synced: impl Fn(Duration) + Send + 'static,
@@ -110,7 +98,6 @@ impl Submitter {
     }
 
     /// Queues [`Committer::retire`], which has no event. Returns at once.
-    #[doc(hidden)]
     pub fn retire(&self) {
         self.lane.lock().retires = true;
         self.lane.changed.notify_one();
@@ -118,14 +105,12 @@ impl Submitter {
 
     /// Queues [`Committer::store_contradiction`], which has no event. It is durable before any later
     /// write begins. Returns at once.
-    #[doc(hidden)]
     pub fn store_contradiction(&self, contradiction: Option<Contradiction>) {
         self.lane.lock().contradiction = Some(contradiction);
         self.lane.changed.notify_one();
     }
 
     /// Has the committed offset stored, without delaying any write. Returns at once.
-    #[doc(hidden)]
     pub fn store_committed(&self, committed: Committed) {
         self.lane.committed.set(committed);
     }

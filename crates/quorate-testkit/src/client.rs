@@ -29,6 +29,7 @@ pub fn back_off(start: Instant) {
     thread::sleep((start.elapsed() / 50).clamp(least, most));
 }
 
+/// Encodes a request as a frame.
 pub fn encode<R: Request>(request: &R) -> Result<Vec<u8>> {
     encode_as(CLIENT_ID, request)
 }
@@ -37,15 +38,18 @@ fn encode_as<R: Request>(client_id: &str, request: &R) -> Result<Vec<u8>> {
     Ok(encode_request(*R::VERSIONS.end(), 1, client_id, request)?.concat())
 }
 
+/// Decodes the frame of a response.
 pub fn decode<R: Request>(mut frame: Bytes) -> Result<R::Response> {
     let version = *R::VERSIONS.end();
     ResponseHeader::decode(response_header_version(R::API, version), &mut frame)?;
     Ok(R::Response::decode_exact(version, frame)?)
 }
 
+/// A blocking connection to a node on this machine.
 pub struct Connection(BufReader<TcpStream>);
 
 impl Connection {
+    /// Connects to a local port.
     pub fn open(port: u16) -> Result<Connection> {
         let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
         stream.set_nodelay(true)?;
@@ -88,6 +92,7 @@ pub fn exchange(connections: &mut [Connection], frames: &[Vec<u8>]) -> Result<Ve
 
 /// A connection that follows the active controller.
 pub struct Client {
+    /// The cluster's id.
     pub cluster_id: String,
     /// The client id in the request headers.
     pub id: String,
@@ -97,6 +102,7 @@ pub struct Client {
 }
 
 impl Client {
+    /// Creates a client for the controllers of a cluster.
     pub fn new(cluster: &ProcessCluster) -> Client {
         let ports = cluster.controllers().map(|node| node.port()).collect();
         let (cluster_id, id) = (cluster.cluster_id().to_owned(), CLIENT_ID.to_owned());
@@ -151,6 +157,7 @@ impl Client {
         }
     }
 
+    /// Drops the connection, so that the next request goes to the next controller.
     pub fn try_next(&mut self) {
         self.connection = None;
         self.ports.rotate_left(1);

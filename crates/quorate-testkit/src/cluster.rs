@@ -239,7 +239,6 @@ impl ProcessCluster {
     }
 
     /// Like [`Self::java_errors`], without those that a healthy cluster of Java nodes logs too.
-    #[doc(hidden)]
     pub fn unexpected_java_errors(&self) -> Result<Vec<String>> {
         let mut errors = self.java_errors()?;
         errors.retain(|line| {

@@ -53,7 +53,6 @@ impl FakeBroker {
 }
 
 /// The single steps, for Quorate's load generator.
-#[doc(hidden)]
 impl FakeBroker {
     /// Registers a broker, which is still fenced. `previous` is its epoch before a clean shutdown,
     /// or -1.

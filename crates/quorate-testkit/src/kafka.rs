@@ -14,7 +14,6 @@ use crate::workspace_root;
 pub const VERSIONS: [&str; 3] = ["4.4.0", "4.2.1", "4.0.0"];
 
 /// The oldest supported release. Its clients and tools lack parts of what the other checks use.
-#[doc(hidden)]
 pub const LAST_WITH_ZOOKEEPER: &str = "3.9.2";
 
 /// The newest slf4j-simple that is compatible with these releases. It logs to stderr.
@@ -136,7 +135,6 @@ impl Release {
     }
 
     /// Returns the value of `KAFKA_HOME`.
-    #[doc(hidden)]
     pub fn home(&self) -> PathBuf {
         workspace_root().join("kafka").join(&self.version)
     }

@@ -1,3 +1,5 @@
+//! **Internal to Quorate: do not depend on this crate.** Any release may change it.
+//!
 //! Clusters for tests and benchmarks. This crate is never linked into the `quorate` binary.
 //!
 //! [`ProcessCluster`] runs Quorate controllers, Java controllers and brokers as child processes, in
@@ -8,7 +10,6 @@
 //!
 //! All nodes listen on 127.0.0.1, and no [`Process`] outlives the program that started it.
 
-#[doc(hidden)]
 pub mod client;
 mod cluster;
 mod empty_wait;
@@ -20,7 +21,6 @@ mod identity_provider;
 pub mod kafka;
 #[cfg(feature = "local")]
 pub mod local;
-#[doc(hidden)]
 pub mod logs;
 mod node;
 pub mod pki;
@@ -40,7 +40,6 @@ pub use cluster::{ClusterBuilder, ProcessCluster};
 pub use empty_wait::end_empty_wait;
 pub use fake_broker::FakeBroker;
 pub use files::{contents, copy_dir, testdata};
-#[doc(hidden)]
 pub use http_stub::HttpStub;
 pub use identity_provider::IdentityProvider;
 pub use kafka::Release;
@@ -48,13 +47,10 @@ pub use node::{Implementation, NO_IDLE_WRITES, NO_SNAPSHOTS, Node, NodeSpec, SMA
 pub use ports::{closed_port, free_port, free_ports};
 pub use probe::{Description, Probe};
 pub use process::{End, Process, complete_lines, matching_lines, run, stdout_of};
-#[doc(hidden)]
 pub use proxy::delay::DelayedLink;
 pub use proxy::{Relay, RequestFilter, SlowLink};
 pub use rustix::process::Signal;
-#[doc(hidden)]
 pub use tail::Tail;
-#[doc(hidden)]
 pub use task::Task;
 pub use tools::Tools;
 pub use wait::{TIMEOUT, wait_for};

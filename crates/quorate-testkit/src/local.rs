@@ -12,7 +12,7 @@ use std::time::Duration;
 use quorate_core::message::{KRaftVersion, ReplicaDescription};
 use quorate_core::voters::{Voter, VoterSet};
 use quorate_core::{Endpoint, Endpoints, ListenerName, NodeId};
-use quorate_node::{
+use quorate_node::raw::{
     Directory, LeaderToken, Node, NodeConfig, StartError, StateMachine, StopReason,
     random_directory_id,
 };

@@ -97,7 +97,6 @@ pub fn read_batch(reader: &mut impl Read) -> Result<Option<Batch>> {
 
 /// The segments and snapshots of a log directory.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Log {
     /// The directory.
     pub dir: PathBuf,
@@ -177,7 +176,6 @@ impl Log {
 
 /// A checkpoint file.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Snapshot {
     /// The end offset and the epoch in the file's name.
     pub id: OffsetAndEpoch,

@@ -93,7 +93,6 @@ impl NodeSpec {
     }
 
     /// Sets the port of a new node, which must have a network namespace of its own.
-    #[doc(hidden)]
     pub fn port(self, port: u16) -> NodeSpec {
         NodeSpec { port: Some(port), ..self }
     }

@@ -15,7 +15,6 @@ use rcgen::{
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, RevokedCertParams,
 };
 
-#[doc(hidden)]
 pub use self::lists::{ListKind, list_pem};
 
 const DAY: Duration = Duration::from_secs(86_400);

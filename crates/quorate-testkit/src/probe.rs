@@ -9,7 +9,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A summary of a leader's DescribeQuorum response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Description {
     /// The leader's node id.
     pub leader: i32,
@@ -63,9 +62,7 @@ impl Probe {
     pub fn describe(&mut self) -> Result<Option<Description>> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => {
-                BlockingConnection::open_with(&self.connector, &self.endpoint, REQUEST_TIMEOUT)?
-            }
+            None => BlockingConnection::open(&self.connector, &self.endpoint, REQUEST_TIMEOUT)?,
         };
         let description = connection.describe_quorum()?;
         self.connection = Some(connection);

@@ -7,7 +7,6 @@ use anyhow::{Context, Result};
 
 /// CPU time, wake-ups and memory.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Usage {
     /// User and system time.
     pub cpu_seconds: f64,
@@ -40,7 +39,6 @@ pub fn of(pid: u32) -> Result<Usage> {
 }
 
 /// Reads only the CPU time, which is cheap even for a process with many threads.
-#[doc(hidden)]
 pub fn cpu_seconds(pid: u32) -> Result<f64> {
     // Field 2 is the name, in parentheses. Fields 14 and 15 are times in hundredths of a second.
     let stat = text(format!("/proc/{pid}/stat").into())?;

@@ -1,3 +1,5 @@
+//! **Internal to Quorate: do not depend on this crate.** Any release may change it.
+//!
 //! `#[derive(Wire)]`, which implements Kafka's wire encoding for a struct.
 //!
 //! The struct is the schema: fields are declared in wire order, and attributes give their versions.

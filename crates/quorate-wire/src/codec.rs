@@ -18,7 +18,6 @@ mod tags;
 mod values;
 mod writer;
 
-#[doc(hidden)]
 pub use pre_encoded::PreEncoded;
 pub use reader::Reader;
 pub use tags::UnknownTags;

@@ -97,7 +97,6 @@ impl DecodeError {
     }
 
     /// Names the field that the error came up in; called from the inside out.
-    #[doc(hidden)]
     #[must_use]
     #[cold]
     pub fn within(mut self, field: &str) -> DecodeError {
@@ -154,7 +153,7 @@ pub enum EncodeError {
 }
 
 impl EncodeError {
-    #[doc(hidden)]
+    /// Creates the error for a field that is set in a version which lacks it.
     #[must_use]
     pub fn unsupported(field: &str, version: i16) -> EncodeError {
         EncodeError::UnsupportedVersion { message: "", field: field.into(), version }
@@ -169,7 +168,6 @@ impl EncodeError {
     }
 
     /// Names the field that the error came up in; called from the inside out.
-    #[doc(hidden)]
     #[must_use]
     #[cold]
     pub fn within(mut self, outer: &str) -> EncodeError {

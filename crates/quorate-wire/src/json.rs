@@ -73,7 +73,6 @@ pub fn from_json<M: Message + Json>(version: i16, value: &Value) -> Result<M, Js
 }
 
 /// The members of a JSON object, of which none may be left over.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Object<'a> {
     members: &'a Map<String, Value>,
@@ -82,13 +81,13 @@ pub struct Object<'a> {
 }
 
 impl<'a> Object<'a> {
-    #[doc(hidden)]
+    /// Starts to read the fields of a JSON object.
     pub fn new(value: &'a Value) -> Result<Object<'a>, JsonError> {
         let members = value.as_object().ok_or_else(|| JsonError::expected("an object", value))?;
         Ok(Object { members, taken: 0, names: Vec::new() })
     }
 
-    #[doc(hidden)]
+    /// Reads a field that may be absent.
     pub fn optional<T: Json>(
         &mut self,
         ctx: Ctx,
@@ -100,12 +99,12 @@ impl<'a> Object<'a> {
         T::from_json(ctx, value).map(Some).map_err(|error| error.within(name))
     }
 
-    #[doc(hidden)]
+    /// Reads a field that must be present.
     pub fn required<T: Json>(&mut self, ctx: Ctx, name: &'static str) -> Result<T, JsonError> {
         self.optional(ctx, name)?.ok_or_else(|| JsonError::new("is missing").within(name))
     }
 
-    #[doc(hidden)]
+    /// Fails if the object has a field that was not read.
     pub fn finish(self) -> Result<(), JsonError> {
         if self.taken == self.members.len() {
             return Ok(());

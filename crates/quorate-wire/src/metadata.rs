@@ -27,7 +27,6 @@ pub use brokers::*;
 pub use configs::*;
 pub use controllers::*;
 pub use features::*;
-#[doc(hidden)]
 pub use plain::PlainDecoder;
 pub use security::*;
 pub use topics::*;

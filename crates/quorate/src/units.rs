@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 
-use quorate_server::units::Unit;
+use quorate_controller::units::Unit;
 
 /// Returns the parser of a flag whose bare number means seconds.
 pub(crate) fn seconds<T>(range: RangeInclusive<T>) -> impl Fn(&str) -> Result<T, String> + Clone

@@ -2,16 +2,15 @@
 //! the write rate. It must catch up with one download, and no node may hold the state in memory.
 //! Both voters then create snapshots without an election, and one rebuilds its state from its own.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::mpsc::Receiver;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use quorate_admin::{Endpoint, block_on, create_snapshot};
+use quorate_admin::{Connector, Endpoint, block_on, create_snapshot};
 use quorate_rpc::create_snapshot::SnapshotOutcome;
 use quorate_storage::LOG_DIR;
 use quorate_testkit::{
@@ -144,7 +143,13 @@ fn run(stage: &Stage, options: &Options) -> Result<String> {
 fn snapshot(port: u16) -> Result<u64> {
     let endpoint = Endpoint::new("127.0.0.1", port);
     wait_for("the end of an automatic snapshot", TIMEOUT * 5, || {
-        match block_on(create_snapshot(&endpoint, TIMEOUT * 5, TIMEOUT / 10, |_, _| {})) {
+        match block_on(create_snapshot(
+            &Connector::plaintext(),
+            &endpoint,
+            TIMEOUT * 5,
+            TIMEOUT / 10,
+            |_, _| {},
+        )) {
             Ok(created) => Ok(Some(created.bytes)),
             Err(error) => match error.snapshot_response().map(|it| &it.outcome) {
                 Some(SnapshotOutcome::UnderWay) => Ok(None),

@@ -10,14 +10,15 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::sync::atomic::AtomicI64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::builder::RangedU64ValueParser;
-use quorate_admin::{Endpoint, block_on, create_snapshot};
+use quorate_admin::{Connector, Endpoint, block_on, create_snapshot};
 use quorate_rpc::create_snapshot::SnapshotOutcome::UnderWay;
 use quorate_testkit::client::{self, Client};
 use quorate_testkit::logs::{self, Log, Snapshot, decode};
@@ -350,7 +351,14 @@ impl Load {
         let dir = self.cluster.node(controller)?.log_dir();
         let interval = Duration::from_millis(100);
         let snapshot = thread::spawn(move || {
-            block_on(create_snapshot(&endpoint, TIMEOUT, interval, |_, _| {})).map(drop)
+            block_on(create_snapshot(
+                &Connector::plaintext(),
+                &endpoint,
+                TIMEOUT,
+                interval,
+                |_, _| {},
+            ))
+            .map(drop)
         });
         let start = Instant::now();
         let is_part = |file: &logs::File| file.name().ends_with(".part");
@@ -371,7 +379,13 @@ impl Load {
         let endpoint = Endpoint::new("127.0.0.1", cluster.port(id)?);
         let created = wait_for(&format!("a snapshot beyond offset {end}"), TIMEOUT, || {
             let interval = Duration::from_millis(100);
-            match block_on(create_snapshot(&endpoint, TIMEOUT, interval, |_, _| {})) {
+            match block_on(create_snapshot(
+                &Connector::plaintext(),
+                &endpoint,
+                TIMEOUT,
+                interval,
+                |_, _| {},
+            )) {
                 // A node writes one snapshot at a time, and may have begun an automatic one.
                 Err(error)
                     if error.snapshot_response().is_some_and(|it| it.outcome == UnderWay) =>

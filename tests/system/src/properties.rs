@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
+use quorate_controller::secrets::is_secret_key;
 use quorate_server::keys;
-use quorate_server::secrets::is_secret_key;
 use quorate_storage::properties;
 use quorate_testkit::Release;
 use quorate_testkit::kafka::VERSIONS;

@@ -22,15 +22,14 @@ pub(crate) async fn execute(node: &Replicated<Store>, request: &[&[u8]]) -> Resu
 async fn run(node: &Replicated<Store>, words: &[&str]) -> Result<String> {
     Ok(match words {
         ["SESSION"] => node.session().await?.id().to_string(),
-        ["WRITE", session, sequence, fee] => {
+        ["WRITE", session, sequence] => {
             let (session, sequence) = (SessionId(session.parse()?), sequence.parse::<u32>()?);
             let amount = f64::from(sequence) * 1010.0 / 67.0;
-            let command = Command { amount, bits: amount.to_bits(), fee: fee.parse().ok() };
+            let command = Command { amount, bits: amount.to_bits() };
             node.write_once(session, sequence.into(), command).await?.reply
         }
         ["GET", _] => node.read(Store::summary).await?,
         ["ADDVOTER", id, at] => node.add_voter(id.parse()?, at).await.map(|()| "OK")?.to_owned(),
-        #[cfg(feature = "formats")]
         ["FORMAT"] => node.status().format.to_string(),
         _ => return Err("unknown request".into()),
     })

@@ -8,9 +8,6 @@ pub(crate) struct Command {
     pub(crate) amount: f64,
     /// The bits of `amount` before it was encoded.
     pub(crate) bits: u64,
-    /// It is written but never read, like a field of a later version.
-    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
-    pub(crate) fee: Option<u32>,
 }
 
 impl Json for Command {}

@@ -1,13 +1,12 @@
-//! Compares the public Rust API of two source trees with cargo-semver-checks.
+//! Compares the Rust API of `quorate-node` in two source trees with cargo-semver-checks.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::reexports;
+use super::{reexports, removals};
 use crate::step::{cargo, output, root, succeed, target};
 
 /// A release that reads the rustdoc JSON of Rust 1.100.
@@ -16,71 +15,50 @@ const TOOL: &str = "cargo-semver-checks@0.51.0";
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --cap-lints=allow \
     --document-private-items --document-hidden-items";
 
-/// The libraries in `crates` whose API may change.
-const UNSTABLE: [&str; 2] = ["quorate-balance", "quorate-offline"];
+/// The one crate whose API stays compatible.
+const PACKAGE: &str = "quorate-node";
 
-/// The features of each library, by package name.
-type Libraries = BTreeMap<String, Vec<String>>;
-
-/// Checks every library of the baseline, with all of the baseline's features enabled.
+/// Checks the API with all of its features. Only the removals that the changelog lists may differ.
 pub(super) fn check(baseline: &Path) -> Result<String> {
     if output(cargo().args(["semver-checks", "--version"])).is_err() {
         println!("compat: installing {TOOL}, which takes about ten minutes");
         succeed(cargo().args(["install", "--locked", TOOL]))?;
     }
-    let old = libraries(baseline)?;
-    let mut new = libraries(&root())?;
-    // Cargo fails if one of the baseline's packages or features is gone.
-    new.extend(old.clone());
-    let old_docs = document(baseline, &old, &baseline.join("target/api"))?;
-    let new_docs = document(&root(), &new, &target().join("compat/api"))?;
-    let mut broken = Vec::new();
-    for package in old.keys() {
-        println!("compat: {package}");
-        let mut check = cargo();
-        check.args(["semver-checks", "--release-type", "minor"]);
-        check.arg("--baseline-rustdoc").arg(with_reexports(&old_docs, package)?);
-        check.arg("--current-rustdoc").arg(with_reexports(&new_docs, package)?);
-        if !check.status()?.success() {
-            broken.push(package.as_str());
-        }
+    let old_dir = document(baseline, &baseline.join("target/api"))?;
+    let new_dir = document(&root(), &target().join("compat/api"))?;
+    let mut old_api = load(&old_dir, "quorate_node")?;
+    let new_api = load(&new_dir, "quorate_node")?;
+
+    let changelog = fs::read_to_string(root().join("CHANGELOG.md"))?;
+    let removed = removals::listed(&changelog);
+    for path in &removed {
+        let was_exported = removals::remove(&mut old_api, path);
+        ensure!(was_exported, "the changelog lists {path} as removed, but the baseline lacks it");
+        let is_exported = removals::remove(&mut new_api.clone(), path);
+        ensure!(!is_exported, "the changelog lists {path} as removed, but it still exists");
     }
-    ensure!(broken.is_empty(), "cargo-semver-checks failed for {}", broken.join(", "));
-    Ok(format!("the API of {} crates", old.len()))
+
+    let mut check = cargo();
+    check.args(["semver-checks", "--release-type", "minor"]);
+    check.arg("--baseline-rustdoc").arg(with_reexports(old_api, &old_dir)?);
+    check.arg("--current-rustdoc").arg(with_reexports(new_api, &new_dir)?);
+    succeed(&mut check)?;
+    Ok(format!("the API of {PACKAGE}, with {} listed removals", removed.len()))
 }
 
-/// Returns the libraries whose API stays compatible.
-fn libraries(source: &Path) -> Result<Libraries> {
-    let arguments = ["metadata", "--no-deps", "--format-version=1"];
-    let metadata: Value =
-        serde_json::from_slice(&output(cargo().current_dir(source).args(arguments))?)?;
-    // `publish` cannot decide: 0.1.0 set it to false everywhere.
-    let crates = Path::new(metadata["workspace_root"].as_str().context("no root")?).join("crates");
-    let mut libraries = Libraries::new();
-    for package in metadata["packages"].as_array().context("no packages")? {
-        let manifest = Path::new(package["manifest_path"].as_str().context("no manifest")?);
-        if !manifest.starts_with(&crates) || UNSTABLE.iter().any(|name| package["name"] == *name) {
-            continue;
-        }
-        let mut targets = package["targets"].as_array().context("no targets")?.iter();
-        if targets.any(|it| matches!(it["kind"][0].as_str(), Some("lib" | "proc-macro"))) {
-            let features = package["features"].as_object().context("no features")?.keys();
-            let name = package["name"].as_str().context("no package name")?;
-            libraries.insert(name.to_owned(), features.cloned().collect());
-        }
-    }
-    ensure!(!libraries.is_empty(), "no libraries in {}", crates.display());
-    Ok(libraries)
-}
-
-/// Builds rustdoc JSON, and returns its directory.
-fn document(source: &Path, libraries: &Libraries, target: &Path) -> Result<PathBuf> {
+/// Builds rustdoc JSON for the package and for Quorate's crates below it. Returns its directory.
+fn document(source: &Path, target: &Path) -> Result<PathBuf> {
+    let tree =
+        ["tree", "--locked", "--all-features", "--edges=normal", "--prefix=none", "--package"];
+    let tree = String::from_utf8(output(cargo().current_dir(source).args(tree).arg(PACKAGE))?)?;
     let mut doc = cargo();
     doc.args(["doc", "--quiet", "--locked", "--no-deps", "--lib", "--target-dir"]).arg(target);
     doc.args(["--config", "profile.dev.package.'*'.opt-level=0"]);
-    for (package, features) in libraries {
-        doc.args(["--package", package]);
-        doc.args(features.iter().map(|feature| format!("--features={package}/{feature}")));
+    doc.arg(format!("--features={PACKAGE}/serde,{PACKAGE}/security"));
+    for name in tree.lines().filter_map(|line| line.split(' ').next()) {
+        if name.starts_with("quorate-") {
+            doc.args(["--package", name]);
+        }
     }
     // JSON output is unstable. cargo-semver-checks enables it in the same way.
     succeed(
@@ -89,13 +67,14 @@ fn document(source: &Path, libraries: &Libraries, target: &Path) -> Result<PathB
     Ok(target.join("doc"))
 }
 
-fn with_reexports(docs: &Path, package: &str) -> Result<PathBuf> {
-    let load = |name: &str| -> Result<Value> {
-        let file = docs.join(format!("{name}.json"));
-        Ok(serde_json::from_slice(&fs::read(&file).with_context(|| file.display().to_string())?)?)
-    };
-    let merged = reexports::inline(load(&package.replace('-', "_"))?, load)?;
-    let file = docs.join(format!("{package}.merged.json"));
+fn load(dir: &Path, name: &str) -> Result<Value> {
+    let file = dir.join(format!("{name}.json"));
+    Ok(serde_json::from_slice(&fs::read(&file).with_context(|| file.display().to_string())?)?)
+}
+
+fn with_reexports(api: Value, dir: &Path) -> Result<PathBuf> {
+    let merged = reexports::inline(api, |name| load(dir, name))?;
+    let file = dir.join("merged.json");
     fs::write(&file, serde_json::to_vec(&merged)?)?;
     Ok(file)
 }

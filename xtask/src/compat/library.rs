@@ -1,5 +1,5 @@
 //! Upgrades the clusters of two programs that embed the library, node by node and under load. Each
-//! is then backed up, destroyed and restored. From 0.1.3, `linearizability` runs an upgrade too.
+//! is then backed up, destroyed and restored. `linearizability` runs an upgrade too.
 //!
 //! One is `examples/kv`. The other, `xtask/ledger`, has a session and JSON commands with floats and
 //! unknown fields. Each of its commands is sent to every node, and the replies must be equal.
@@ -28,25 +28,17 @@ pub(super) fn check(source: &Path) -> Result<String> {
     if !source.join("examples/kv").exists() {
         return Ok("it has no typed API to upgrade from".to_owned());
     }
-    let old = build(source, source, "")?;
+    let old = build(source, source)?;
     let copy = Scratch::open("compat/current", &Default::default())?;
-    let new = build(&copy.source, source, "ledger/formats")?;
-    // The exact codecs came with format 2. They refuse unknown fields, and keep every float.
-    let is_lossy = !source.join("crates/quorate-driver/src/app/codec/exact.rs").exists();
-    // A cluster begins in the newest format of its release. Only format 1 is upgraded unasked.
-    let has_timers = source.join("crates/quorate-driver/src/app/clock.rs").exists();
-    let format = if has_timers { "3" } else { "2" };
-    if has_timers {
-        let mut check = Command::new(std::env::current_exe()?);
-        check.args(["linearizability", "--quick", "--duration=60", "--round-trip-ms=10"]);
-        check.arg("--upgrade-from").arg(old.join("kv-faulty"));
-        succeed(check.arg("--binary").arg(new.join("kv-faulty")))?;
-    }
+    let new = build(&copy.source, source)?;
+    let mut check = Command::new(std::env::current_exe()?);
+    check.args(["linearizability", "--quick", "--duration=60", "--round-trip-ms=10"]);
+    check.arg("--upgrade-from").arg(old.join("kv-faulty"));
+    succeed(check.arg("--binary").arg(new.join("kv-faulty")))?;
     let work = move |stage: &Stage| {
         let run = |name| {
             let run = Run::start(name, &old.join(name), &stage.dir.join(name), &stage.binary);
-            run.and_then(|run| run.check(&old.join(name), &new.join(name), is_lossy, format))
-                .context(name)
+            run.and_then(|run| run.check(&old.join(name), &new.join(name))).context(name)
         };
         Ok(format!("{}; {}", run("kv")?, run("ledger")?))
     };
@@ -54,14 +46,14 @@ pub(super) fn check(source: &Path) -> Result<String> {
 }
 
 /// Builds both programs in a copy of a tree, and returns their directory.
-fn build(tree: &Path, baseline: &Path, features: &str) -> Result<PathBuf> {
+fn build(tree: &Path, baseline: &Path) -> Result<PathBuf> {
     let ledger = tree.join("examples/ledger");
     copy_dir(&baseline.join("examples/kv/src"), &ledger.join("src"))?;
     copy_dir(&root().join("xtask/ledger"), &ledger)?;
     // Without --locked, because the lock file gains the new package.
     let target = tree.join("target");
     let mut build = cargo_in(tree, &target)?;
-    build.args(["build", "--quiet", "--package=kv", "--package=ledger", "--features", features]);
+    build.args(["build", "--quiet", "--package=kv", "--package=ledger"]);
     build.args(["--config", "profile.dev.package.'*'.opt-level=0"]);
     succeed(&mut build)?;
     Ok(target.join("debug"))
@@ -73,7 +65,6 @@ struct Load {
     clients: Vec<SocketAddr>,
     /// The ledger's session.
     session: Option<u64>,
-    has_fee: bool,
     /// The replies, each of which begins with the number of applied commands.
     replies: Vec<String>,
     /// The increments with an unknown outcome.
@@ -84,9 +75,8 @@ impl Load {
     fn step(&mut self) -> Result<()> {
         self.clients.rotate_left(1);
         let acknowledged = self.replies.len() as u64;
-        let fee = if self.has_fee { "5" } else { "-" };
         let (command, nodes) = match self.session {
-            Some(id) => (format!("WRITE {id} {} {fee}", acknowledged + 1), self.clients.clone()),
+            Some(id) => (format!("WRITE {id} {}", acknowledged + 1), self.clients.clone()),
             None => ("INCR n".to_owned(), vec![self.clients[0]]),
         };
         let mut replies = Vec::new();
@@ -144,8 +134,7 @@ impl Run {
         Ok(Run { name, dir, quorate, layout, members, nodes, load, task: None })
     }
 
-    fn check(mut self, old: &Path, new: &Path, is_lossy: bool, format: &str) -> Result<String> {
-        self.load().has_fee = is_lossy;
+    fn check(mut self, old: &Path, new: &Path) -> Result<String> {
         let is_ledger = self.name == "ledger";
         if is_ledger {
             let session = self.ask(0, "SESSION")?.parse()?;
@@ -156,22 +145,16 @@ impl Run {
         // The new release will load this snapshot, and replay the whole log on the other nodes.
         self.quorate(&["snapshot", "create", &self.bootstrap(1)])?;
         self.wait_for_commands()?;
-        // The new release refuses to write a field that it would not read.
-        self.load().has_fee = false;
-        self.wait_for_commands()?;
 
         self.roll(new).context("the upgrade")?;
-        if !is_lossy {
-            // The leader would change the format within this time, if it did so without being asked.
-            std::thread::sleep(Duration::from_secs(6));
-            for index in 0..self.nodes.len() {
-                self.quorate(&["snapshot", "create", &self.bootstrap(index)])?;
-            }
-            self.roll(old).context("the way back")?;
-            self.roll(new).context("the second upgrade")?;
+        // The leader would change the format within this time, if it did so without being asked.
+        std::thread::sleep(Duration::from_secs(6));
+        for index in 0..self.nodes.len() {
+            self.quorate(&["snapshot", "create", &self.bootstrap(index)])?;
         }
-        let checked =
-            if is_ledger { self.check_format(format, is_lossy)? } else { self.check_expiry()? };
+        self.roll(old).context("the way back")?;
+        self.roll(new).context("the second upgrade")?;
+        let checked = if is_ledger { self.check_format()? } else { self.check_expiry()? };
         let upgraded = self.load().replies.len();
         let restored = self.restore().context("the restore")?;
         self.nodes.drain(..).try_for_each(|node| node.end(End::Terminate).map(drop))?;
@@ -205,19 +188,18 @@ impl Run {
         Ok(" and a key's expiry".to_owned())
     }
 
-    /// Only a lossy baseline alters floats, and it must have done so.
-    fn check_format(&mut self, format: &str, is_lossy: bool) -> Result<String> {
+    /// A cluster begins in the newest format of its release, and keeps every float exactly.
+    fn check_format(&mut self) -> Result<String> {
+        let format = "3";
         for index in 0..self.nodes.len() {
             wait_for(&format!("format {format}"), TIMEOUT, || {
                 Ok((self.ask(index, "FORMAT")? == format).then_some(()))
             })?;
         }
-        let before = field(&self.ask(0, "GET n")?, 1)?;
         self.wait_for_commands()?;
-        let after = field(&self.ask(0, "GET n")?, 1)?;
-        let is_expected = (before > 0) == is_lossy && after == before;
-        ensure!(is_expected, "{before} floats were inexact, and then {after}");
-        Ok(format!(" with format {format} ({before} with inexact floats)"))
+        let inexact = field(&self.ask(0, "GET n")?, 1)?;
+        ensure!(inexact == 0, "{inexact} floats were inexact");
+        Ok(format!(" with format {format}"))
     }
 
     /// Returns the number of restored commands.

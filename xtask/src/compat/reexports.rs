@@ -18,18 +18,10 @@ const STRIDE: u64 = 10_000_000;
 
 /// Makes the items that `doc` re-exports from other Quorate crates its own.
 pub(super) fn inline(mut doc: Value, load: impl Fn(&str) -> Result<Value>) -> Result<Value> {
-    // The root of `quorate_node` hides `raw::*` from its front page, but programs still import it.
-    for item in doc["index"].as_object_mut().context("no index")?.values_mut() {
-        if item["inner"]["use"]["is_glob"] == true {
-            item["attrs"] = Value::Array(Vec::new());
-        }
-    }
     let mut imports = Vec::new();
     for (id, item) in doc["index"].as_object().context("no index")? {
         let summary = &doc["paths"][item["inner"]["use"]["id"].to_string()];
         let origin = summary["path"][0].as_str().filter(|name| name.starts_with("quorate_"));
-        // The controller re-exports this whole crate from a hidden module. It is not a stable API.
-        let origin = origin.filter(|_| summary["path"] != serde_json::json!(["quorate_balance"]));
         if let Some(origin) = origin.filter(|_| summary["crate_id"] != 0) {
             imports.push((id.clone(), origin.to_owned(), identity(summary)));
         }

@@ -45,11 +45,8 @@ fn inspection(views: [DescribeReplicaResponse; 3]) -> Inspection {
 }
 
 fn health(under_replicated: i32) -> ClusterHealth {
-    let mut missing = PartitionCount::default();
-    missing.count = under_replicated;
-    let mut health = ClusterHealth::default();
-    health.under_replicated = Some(missing);
-    health
+    let missing = PartitionCount { count: under_replicated, ..Default::default() };
+    ClusterHealth { under_replicated: Some(missing), ..Default::default() }
 }
 
 /// The evidence of a ready node whose voters all fetch.
@@ -153,8 +150,7 @@ fn low_disk_space_warns_everywhere_and_holds_up_no_restart() {
 #[test]
 fn a_newer_releases_finding_about_a_broker_holds_up_no_restart() {
     let own = view(1, &[], 999);
-    let mut alarm = DescribedAlarm::default();
-    alarm.code = "newer".to_owned();
+    let alarm = DescribedAlarm { code: "newer".to_owned(), ..Default::default() };
     let mut health = health(0);
     health.alarms.push(alarm);
     let mut evidence = of_node(&own);

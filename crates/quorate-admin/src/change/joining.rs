@@ -74,7 +74,7 @@ pub(super) async fn contact(change: &VoterChange, quorum: &mut Quorum) {
         || description.live_observers(id).next().is_some();
     let Some(listener) = change.listener.as_ref().filter(|_| !is_known) else { return };
     let endpoint = Endpoint::new(&listener.host, listener.port);
-    let opened = Connection::open_with(&quorum.survey.connector, &endpoint, READ_TIMEOUT).await;
+    let opened = Connection::open(&quorum.survey.connector, &endpoint, READ_TIMEOUT).await;
     let Ok(mut connection) = opened else { return };
     let Ok(view) = connection.describe_replica().await else { return };
     let is_ours = |other: &DescribeReplicaResponse| other.cluster_id == view.cluster_id;

@@ -47,7 +47,7 @@ pub(super) async fn check(id: i32, listeners: &[Listener], quorum: &Quorum) -> R
     let listener = listeners.iter().find(|it| Some(it.name.as_str()) == name);
     let Some(listener) = listener.or(listeners.first()) else { return Ok(()) };
     let endpoint = Endpoint::new(&listener.host, listener.port);
-    let opened = Connection::open_with(&quorum.survey.connector, &endpoint, READ_TIMEOUT).await;
+    let opened = Connection::open(&quorum.survey.connector, &endpoint, READ_TIMEOUT).await;
     let Ok(mut connection) = opened else { return Ok(()) };
     let owner = if connection.versions().choose(ApiKey::Vote).is_none() {
         "a broker, and a broker cannot be a voter".to_owned()

@@ -90,7 +90,7 @@ async fn examine(
     voters: &mut Vec<Endpoint>,
 ) -> Result<(Verdict, String)> {
     let endpoint = |listener: &Listener| Endpoint::new(&listener.host, listener.port);
-    let mut connection = Connection::open_with(connector, address, TIMEOUT).await?;
+    let mut connection = Connection::open(connector, address, TIMEOUT).await?;
     if connection.is_broker() {
         if let Ok(Some(quorum)) = connection.describe_quorum().await {
             voters.extend(quorum.listeners().filter_map(|(_, listener)| listener).map(endpoint));

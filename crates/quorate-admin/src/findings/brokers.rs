@@ -11,7 +11,6 @@ const RECENT_MS: i64 = 3_600_000;
 const SEE_MANUAL: &str = "See docs/operating/fencing.md";
 
 /// Formats a time in milliseconds for people.
-#[doc(hidden)]
 pub fn format_age(ms: i64) -> String {
     match ms {
         ..10_000 => format!("{ms} ms"),
@@ -117,8 +116,7 @@ mod tests {
     fn a_partition_that_prevents_early_fencing_is_only_a_note() {
         let mut broker = DescribedBroker::default();
         (broker.broker_id, broker.is_probed, broker.needed_by) = (7, true, "t-3".to_owned());
-        let mut view = DescribeBrokersResponse::default();
-        view.brokers = vec![broker];
+        let view = DescribeBrokersResponse { brokers: vec![broker], ..Default::default() };
         let (warnings, facts) = examine(&view);
         assert_eq!(warnings, []);
         assert!(facts[0].contains("t-3 would be below its minimum ISR without broker 7"));

@@ -23,12 +23,6 @@ impl Survey {
         survey
     }
 
-    /// Like [`Survey::findings`], without the findings that follow from others. It also reports
-    /// voters that are down, and nodes that this client could not examine.
-    pub fn causes(&self, leader: Option<&QuorumDescription>) -> Vec<Finding> {
-        assess(&Evidence::new(self, leader)).causes
-    }
-
     /// Returns the faults of the quorum that follow from no other.
     pub(crate) fn root_causes(&self, leader: Option<&QuorumDescription>) -> Vec<Finding> {
         use FindingKind::*;

@@ -4,7 +4,6 @@ use super::{Finding, FindingKind};
 
 impl Finding {
     /// Reports a stored value that a newer Kafka release rejects.
-    #[doc(hidden)]
     pub fn invalid_config(cause: &str, step: &str) -> Finding {
         Finding::new(FindingKind::InvalidConfig, -1, cause, step)
     }

@@ -47,7 +47,7 @@ fn two_histories_keep_the_faults_and_list_both_sides() {
         let directory = Uuid([if is_reformatted { 9 } else { 1 }; 16]);
         let voters =
             ids.iter().map(|id| DescribedVoter { voter_directory_id: directory, ..voter(id) });
-        let view = DescribeReplicaResponse {
+        let mut view = DescribeReplicaResponse {
             node_id,
             log_end_offset,
             leader_id: 3,
@@ -56,9 +56,19 @@ fn two_histories_keep_the_faults_and_list_both_sides() {
             voters: voters.collect(),
             ..Default::default()
         };
+        let mut encoded = diagnostics::encode(Vec::new(), []).unwrap();
+        if let Some(fault) = view.integrity_fault.clone() {
+            diagnostics::add_alarm(
+                &mut encoded,
+                IntegrityFault,
+                quorate_core::NodeId(node_id),
+                fault,
+            );
+        }
+        view.unknown.push(ReplicaDiagnostics::TAG, encoded);
         survey.add_reachable(Endpoint::new(&host(node_id), 9093), Some(view));
     }
-    let causes = survey.causes(None);
+    let causes = crate::assess(&crate::Evidence::new(&survey, None)).causes;
     let subjects: Vec<_> = causes.iter().map(|it| (it.kind, it.node)).collect();
     assert_eq!(subjects, [(TwoHistories, -1), (IntegrityFault, 1), (IntegrityFault, 2)]);
     let sides = "voters 1, 2, 3: node 1 at c1:9093 (log end 16), node 2 at c2:9093 (log end 17). \

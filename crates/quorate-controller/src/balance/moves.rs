@@ -10,7 +10,6 @@ pub(super) const MAX_SIZE: u64 = 1 << 46;
 
 /// The change of one partition's replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Move {
     /// The partition.
     pub id: PartitionId,

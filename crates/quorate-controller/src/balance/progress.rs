@@ -237,11 +237,16 @@ impl Progress {
         }
         self.status.running += 1;
         if self.status.moves.len() < MAX_DESCRIBED {
-            let mut new = DescribedMove::default();
-            new.topic = shorten(latest.topic(it.id.topic).map_or("", |topic| topic.name()));
-            (new.partition, new.from, new.to) = (it.id.index, it.from.clone(), it.to.clone());
-            (new.size, new.is_overdue) = (it.size.cast_signed(), is_overdue);
-            new.age_ms = age.as_millis().try_into().unwrap_or(i64::MAX);
+            let new = DescribedMove {
+                topic: shorten(latest.topic(it.id.topic).map_or("", |topic| topic.name())),
+                partition: it.id.index,
+                from: it.from.clone(),
+                to: it.to.clone(),
+                size: it.size.cast_signed(),
+                is_overdue,
+                age_ms: age.as_millis().try_into().unwrap_or(i64::MAX),
+                ..Default::default()
+            };
             self.status.moves.push(new);
         }
     }
@@ -267,11 +272,16 @@ impl Progress {
             self.status.waits[index].count += 1;
             return;
         }
-        let mut described = DescribedWait::default();
-        described.reason = wait.code().to_owned();
-        described.count = 1;
-        described.example =
-            format!("{} waits for {}", partition_name(latest, planned.id), wait.describe(latest));
+        let described = DescribedWait {
+            reason: wait.code().to_owned(),
+            count: 1,
+            example: format!(
+                "{} waits for {}",
+                partition_name(latest, planned.id),
+                wait.describe(latest)
+            ),
+            ..Default::default()
+        };
         self.status.waits.push(described);
         self.waits.push(wait);
     }

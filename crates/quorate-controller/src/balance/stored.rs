@@ -175,16 +175,6 @@ impl StoredPlan {
             .insert(broker, Placed { epoch: epoch.unwrap_or(-1), budget: placement.shared_budget });
     }
 
-    /// Leaves out what a leader of release 0.1.3 cannot read.
-    pub fn downgrade(&mut self) {
-        self.moves.iter_mut().for_each(|it| it.writes = 0);
-        self.free.extend(
-            std::mem::take(&mut self.placed)
-                .into_iter()
-                .filter_map(|(id, it)| Some((id, it.budget?))),
-        );
-    }
-
     /// Whether it has only necessary moves.
     pub(super) fn repairs(&self) -> bool {
         matches!(self.kind, Kind::Heal | Kind::Drain | Kind::Repair)

@@ -14,7 +14,6 @@ const MAX_NAMED: usize = 50;
 
 /// A use of a broker that its [`Condition`] can forbid. The order is that of the table's columns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Permission {
     /// Keep its place in Kafka's order of candidates. Without this, it leads only if no other
     /// in-sync replica can, and the periodic rebalance passes over it.
@@ -42,7 +41,6 @@ macro_rules! conditions {
     ($($(#[$doc:meta])* $condition:ident = $name:literal, $phrase:literal $row:tt)*) => {
         /// The state of a broker, as far as one controller knows.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
         pub enum Condition {
             $($(#[$doc])* $condition,)*
         }

@@ -15,7 +15,6 @@ const MAX_BACKOFF: Duration = Duration::from_secs(3600);
 
 /// The reason why a broker was fenced before its session ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Evidence {
     /// It had no connection, and a listener that had accepted a probe refused the next one.
     Refused,
@@ -120,7 +119,6 @@ impl fmt::Display for Grounds {
 
 /// The latest early fencing of a broker by the current leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct EarlyFencing {
     /// The evidence.
     pub evidence: Evidence,

@@ -12,7 +12,6 @@ const MAX_NAMED: usize = 3;
 
 /// One config key with one fault, on any number of resources. It has no values, which may be secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct OutdatedConfig {
     /// Whether the value is invalid. Otherwise the key is unknown.
     pub is_invalid: bool,

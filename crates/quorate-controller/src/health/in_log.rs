@@ -28,8 +28,8 @@ pub fn describe_metadata(metadata: &Metadata) -> ClusterHealth {
 
 /// Describes everything but the state of the brokers.
 pub(super) fn describe(latest: &Metadata, counts: Option<&Counts>) -> ClusterHealth {
-    let mut health = ClusterHealth::default();
-    health.partitions = count(latest.partition_count());
+    let mut health =
+        ClusterHealth { partitions: count(latest.partition_count()), ..Default::default() };
     add_offline(&mut health, latest);
     let (suspended, names) = latest.suspended_topics();
     health.suspended_count = count(suspended);

@@ -106,7 +106,6 @@ macro_rules! kinds {
 
         impl AlarmKind {
             /// Every kind.
-            #[doc(hidden)]
             pub const ALL: &[AlarmKind] = &[$(AlarmKind::$kind,)*];
 
             /// Returns the stable name that logs, RPCs and JSON use.
@@ -125,7 +124,6 @@ macro_rules! kinds {
             }
 
             /// Returns this kind's row of the table.
-            #[doc(hidden)]
             pub fn properties(self) -> Properties {
                 match self {
                     $(AlarmKind::$kind => Properties {

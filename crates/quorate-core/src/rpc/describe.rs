@@ -36,7 +36,6 @@ impl Replica {
     }
 
     /// The voters that have not fetched within the fetch timeout, if this replica leads.
-    #[doc(hidden)]
     pub fn silent_voters(&self, now: crate::Instant) -> Vec<crate::NodeId> {
         let Role::Leader(leader) = &self.role else { return Vec::new() };
         leader.silent_voters(now, self.config.fetch_timeout).collect()

@@ -22,7 +22,6 @@ use crate::role::Role;
 impl Replica {
     /// Whether the quorum is dynamic, and no voter set that this replica knows to be committed has
     /// ever had it.
-    #[doc(hidden)]
     pub fn is_newcomer(&self) -> bool {
         self.voters.kraft_version().is_reconfigurable()
             && self.removed_at.is_none()
@@ -30,7 +29,6 @@ impl Replica {
     }
 
     /// Whether this replica adds itself to the voters, and that is not committed yet.
-    #[doc(hidden)]
     pub fn is_joining(&self) -> bool {
         self.config.auto_join && self.is_newcomer()
     }

@@ -17,7 +17,6 @@ pub(crate) struct Acknowledged {
 
 impl Replica {
     /// Whether a Fetch to this destination may become a stream. Otherwise a push ends the Fetch.
-    #[doc(hidden)]
     pub fn offers_stream(&self, to: NodeId) -> bool {
         matches!(&self.role, Role::Follower(role) if role.leader == to && role.download.is_none())
             && self.is_voter()

@@ -10,7 +10,6 @@ pub const LATEST_FORMAT: u8 = 3;
 
 /// A part of the replicated state. Only the log changes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Level {
     /// The stored format.
     pub format: u8,

@@ -30,7 +30,6 @@ const MAX_REQUEST_BYTES: usize = 9 << 20;
 
 /// A change that a [`Machine`] reports, after readers can see it.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Update<R> {
     /// A batch that ends here was applied, with the results of this node's writes in it.
     Applied(OffsetAndEpoch, Vec<Applied<R>>),
@@ -41,7 +40,6 @@ pub enum Update<R> {
     /// The application failed. The machine ignores all later input, and the node must stop.
     Failed(String),
     /// The level has changed. It precedes the update of the batch or snapshot that changed it.
-    #[doc(hidden)]
     Level(Level),
 }
 
@@ -112,13 +110,11 @@ impl<A: App> Machine<A> {
     }
 
     /// Returns the versions and digests that this node reports and receives.
-    #[doc(hidden)]
     pub fn reports(&self) -> Reports {
         self.reports.clone()
     }
 
     /// Returns the applied time and the alarms about deadlines.
-    #[doc(hidden)]
     pub fn deadlines(&self) -> Deadlines {
         self.state.deadlines.clone()
     }

@@ -178,7 +178,6 @@ impl Proposal {
     }
 
     /// Like [`command`](Proposal::command), with the version that the command requires.
-    #[doc(hidden)]
     pub fn of<A: App>(
         command: &A::Command,
         session: Option<(SessionId, u64)>,
@@ -194,13 +193,11 @@ impl Proposal {
     }
 
     /// The version that the command requires.
-    #[doc(hidden)]
     pub fn required(&self) -> u32 {
         Record::parse(&self.0).map_or(0, |record| record.required)
     }
 
     /// Checks that the command also decodes by the rules of format 1.
-    #[doc(hidden)]
     pub fn check_format_1<C: Codec>(&self) -> Result<(), WriteError> {
         let checked = guarded(|| Record::parse(&self.0)?.check::<C>(Mode::Format1Log));
         checked.map_err(WriteError::Invalid)

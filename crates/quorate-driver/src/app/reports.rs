@@ -35,7 +35,6 @@ type Wire = (String, (i32, u32, u32), Option<Digest>);
 
 /// A replica whose digest differs from those of the others.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Divergence {
     /// The end offset of the first state that differed.
     pub at: Offset,

@@ -28,7 +28,6 @@ struct Readers {
 }
 
 /// A reader's place in the queue. The next change waits until it is dropped.
-#[doc(hidden)]
 pub struct Turn<'a, A>(&'a Inner<A>, u64);
 
 impl<A> SharedState<A> {
@@ -61,7 +60,6 @@ impl<A> SharedState<A> {
     }
 
     /// Joins the queue of readers, after [`try_read`](SharedState::try_read) has failed.
-    #[doc(hidden)]
     pub fn queue(&self) -> Turn<'_, A> {
         let mut readers = self.0.readers();
         readers.waiting += 1;

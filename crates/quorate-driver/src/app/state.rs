@@ -26,7 +26,6 @@ pub type Save = Box<dyn Fn(u64, SnapshotRecords) -> Result<()> + Send>;
 
 /// The result of a write that this node has applied.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Applied<R> {
     /// The number that the [`Writer`](super::Writer) gave the write.
     pub number: u64,
@@ -38,7 +37,6 @@ pub struct Applied<R> {
 
 /// The reply to a [`Proposal`](super::Proposal).
 #[derive(Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Output<R> {
     /// The reply to a command.
     Reply(R),

@@ -198,20 +198,20 @@ fn stored_replies_are_bounded_in_format_1() {
 fn the_leader_appends_a_request_once_and_only_what_it_can_decode() {
     let mut leader = Fixture::new();
     let mut writer = writer([Proposal::command(&(), None), Proposal::command(&1_u32, None)]);
-    let request = writer.next_request(Epoch(2)).unwrap();
+    let request = writer.next_request(Epoch(2), 0).unwrap().1;
     leader.lead(Epoch(1));
     let (refusal, appended) = leader.call(&request);
     assert_eq!((ErrorCode(refusal.error_code), appended), (ErrorCode::NOT_LEADER_OR_FOLLOWER, 0));
 
     // The first attempt may still arrive, so a refused retry must not start a new request.
-    assert_eq!(writer.next_request(Epoch(2)).unwrap(), request);
-    assert!(!writer.on_response(&refusal));
-    assert_eq!(writer.next_request(Epoch(2)).unwrap(), request);
+    assert_eq!(writer.next_request(Epoch(2), 0).unwrap().1, request);
+    assert!(!writer.on_response(0, &refusal));
+    assert_eq!(writer.next_request(Epoch(2), 0).unwrap().1, request);
 
     leader.lead(Epoch(2));
     let (response, appended) = leader.call(&request);
     assert_eq!((appended, leader.call(&request)), (1, (response.clone(), 0)));
-    assert!(writer.on_response(&response));
+    assert!(writer.on_response(0, &response));
     let reason = "expected 4 bytes, but found 0".to_owned();
     assert_eq!(errors(&mut writer), [(0, WriteError::Rejected(reason))]);
 
@@ -222,7 +222,7 @@ fn the_leader_appends_a_request_once_and_only_what_it_can_decode() {
     }
     let mut foreign = Writer::<(), ()>::new(1, "other", 1000);
     foreign.submit(Proposal::command(&1_u32, None).unwrap(), Instant::default(), ());
-    let (response, _) = leader.call(&foreign.next_request(Epoch(2)).unwrap());
+    let (response, _) = leader.call(&foreign.next_request(Epoch(2), 0).unwrap().1);
     assert_eq!(ErrorCode(response.error_code), ErrorCode::INCONSISTENT_CLUSTER_ID);
 }
 
@@ -248,14 +248,14 @@ fn a_write_is_sent_again_only_when_the_log_proves_that_it_was_lost() {
 #[test]
 fn an_expired_request_does_not_hold_up_later_writes() {
     let mut writer = writer([Proposal::command(&1_u32, None)]);
-    let (expired, now) = (writer.next_request(Epoch(1)).unwrap(), writer.deadline().unwrap());
+    let (expired, now) = (writer.next_request(Epoch(1), 0).unwrap().1, writer.deadline().unwrap());
     writer.submit(Proposal::command(&2_u32, None).unwrap(), now + Duration::from_secs(1), 1);
     writer.expire(now);
     assert_eq!(errors(&mut writer), [(0, WriteError::Unknown)]);
 
     let mut leader = Fixture::new();
     leader.lead(Epoch(1));
-    let next = writer.next_request(Epoch(1)).unwrap();
+    let next = writer.next_request(Epoch(1), 0).unwrap().1;
     assert_ne!(next, expired);
     assert_eq!([leader.call(&next).1, leader.call(&expired).1], [1, 0]);
 }
@@ -277,15 +277,15 @@ fn requests_in_flight_together_are_appended_once_each_in_any_order() {
     let (mut busy, mut requests) = (0, Vec::new());
     for token in 0..33 {
         writer.submit(Proposal::command(&1_u32, None).unwrap(), Instant::default(), token);
-        requests.extend(writer.next_request_beside(epoch, busy).inspect(|it| busy |= 1 << it.0));
+        requests.extend(writer.next_request(epoch, busy).inspect(|it| busy |= 1 << it.0));
     }
     assert_eq!(requests.len(), 32);
     // Only the last one arrives before the connection breaks.
     assert_eq!(leader.call(&requests[31].1).1, 1);
     let mut appended = Vec::new();
-    while let Some((slot, request)) = writer.next_request_beside(epoch, 0) {
+    while let Some((slot, request)) = writer.next_request(epoch, 0) {
         let (response, count) = leader.call(&request);
-        assert!(writer.on_response_in(slot, &response));
+        assert!(writer.on_response(slot, &response));
         appended.push(count);
     }
     assert_eq!(appended, [&[1; 31][..], &[0, 1]].concat());

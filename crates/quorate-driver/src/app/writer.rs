@@ -152,18 +152,10 @@ impl<T, R> Writer<T, R> {
 
     /// Returns the request for the leader of `epoch`, on any other node. It is the same request
     /// until there is a [response](Writer::on_response), and the leader appends it once.
-    pub fn next_request(&mut self, epoch: Epoch) -> Option<EnvelopeRequest> {
-        self.next_request_beside(epoch, !1).map(|(_, request)| request)
-    }
-
-    /// Like [`Writer::next_request`], while the slots whose bits are set in `busy` have a request in
-    /// flight. Also returns the slot of the new request.
-    #[doc(hidden)]
-    pub fn next_request_beside(
-        &mut self,
-        epoch: Epoch,
-        busy: u32,
-    ) -> Option<(u32, EnvelopeRequest)> {
+    ///
+    /// The slots whose bits are set in `busy` have a request in flight. The result includes the slot
+    /// of the new request.
+    pub fn next_request(&mut self, epoch: Epoch, busy: u32) -> Option<(u32, EnvelopeRequest)> {
         let is_due = |it: &&mut Request| it.batch.epoch == epoch && busy & (1 << it.slot) == 0;
         if let Some(request) = self.requests.iter_mut().find(is_due) {
             request.is_retry = true;
@@ -181,14 +173,8 @@ impl<T, R> Writer<T, R> {
         Some((slot, envelope))
     }
 
-    /// Passes in the response to the last request. Returns `false` if the next one must back off.
-    pub fn on_response(&mut self, response: &EnvelopeResponse) -> bool {
-        self.on_response_in(0, response)
-    }
-
-    /// Like [`Writer::on_response`], for the request in this slot.
-    #[doc(hidden)]
-    pub fn on_response_in(&mut self, slot: u32, response: &EnvelopeResponse) -> bool {
+    /// Passes in the response to the request in a slot. Returns `false` if the next must back off.
+    pub fn on_response(&mut self, slot: u32, response: &EnvelopeResponse) -> bool {
         let error = ErrorCode(response.error_code);
         // After a refused retry, the first attempt may still arrive and be appended.
         let is_final = |it: &Request| it.slot == slot && (error == ErrorCode::NONE || !it.is_retry);

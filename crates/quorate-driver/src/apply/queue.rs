@@ -116,7 +116,6 @@ impl ApplyQueue {
     }
 
     /// Whether the state machine has yet to learn of a change of the leader.
-    #[doc(hidden)]
     pub fn has_leader_change(&self) -> bool {
         !self.leaders.is_empty()
     }

@@ -40,32 +40,26 @@ pub trait Replies {
     fn is_create_snapshot_closed(reply: &Self::CreateSnapshot) -> bool;
 
     /// The part that a Fetch plays in a stream.
-    #[doc(hidden)]
     fn mark(_: &Self::Request) -> Option<Mark> {
         None
     }
     /// The token for one push, if the request offers a stream.
-    #[doc(hidden)]
     fn for_push(_: &Self::Request) -> Option<Self::Request> {
         None
     }
 }
 
 /// Work for the owner of a driver, who drains each list in order. No item waits for another.
-#[non_exhaustive]
 pub struct Actions<R: Replies> {
     /// Writes for the store.
     pub writes: Vec<(WriteId, StoreWrite)>,
     /// Whether to end the directory's repair state. Reset it when that is under way.
     pub finishes_repair: bool,
     /// Whether to store the replica's retirement. Reset it when that is under way.
-    #[doc(hidden)]
     pub retires: bool,
     /// The contradiction to store or remove. It must be durable before any of `writes` begins.
-    #[doc(hidden)]
     pub contradiction: Option<Option<Contradiction>>,
     /// The committed offset to store. Take it when that is under way.
-    #[doc(hidden)]
     pub committed: Option<Committed>,
     /// A scrub step for the [`ColdReader`](crate::cold::ColdReader).
     pub scrub: Option<ScrubJob>,
@@ -131,14 +125,12 @@ impl<R: Replies> Default for Actions<R> {
 
 /// A copy of one step of the replica, for checkers and traces.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Step {
     /// The time of the step.
     pub now: Instant,
     /// The input, or `None` for the replica's start.
     pub input: Option<Input>,
     /// The part that the input, a Fetch, plays in a stream.
-    #[doc(hidden)]
     pub mark: Option<Mark>,
     /// The output of this step alone.
     pub output: Output,

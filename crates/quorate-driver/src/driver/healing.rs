@@ -146,7 +146,6 @@ impl<R: Replies> Driver<R> {
             Ok(ScrubStep::DamagedSnapshot { id, error }) => {
                 self.on_damage(now, Damage { place: Place::Snapshot(id), error });
             }
-            Ok(_) => {}
             Err(error) => {
                 tracing::warn!(target: TARGET, %error, "the scrub cannot read; it will try again");
                 pause = pause.max(self.limits.scrub_interval);

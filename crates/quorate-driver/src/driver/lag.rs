@@ -247,7 +247,6 @@ impl Lag {
 impl<R: Replies> Driver<R> {
     /// Reports the activity of the apply thread. Call it together with [`Driver::on_applied`], and
     /// call both before passing in a DescribeApply request.
-    #[doc(hidden)]
     pub fn on_apply_activity(&mut self, activity: ApplyActivity) {
         self.lag.activity = activity;
     }

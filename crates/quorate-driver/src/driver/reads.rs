@@ -25,7 +25,6 @@ const EXPIRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The point at which a read completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ReadKind {
     /// The read index is confirmed.
     Index,
@@ -40,8 +39,8 @@ pub enum ReadError {
     /// No leader confirmed the read in time, or the local state machine is too far behind.
     #[error("the read timed out: no leader with a majority is reachable, or this node is behind")]
     TimedOut,
-    /// The leader is a Java controller or Quorate 0.1.0.
-    #[error("the leader is a Java controller or Quorate 0.1.0, and cannot confirm reads")]
+    /// The leader is a Java controller or an older release.
+    #[error("the leader is a Java controller or an older release, and cannot confirm reads")]
     Unsupported,
     /// This node lacks the CLUSTER_ACTION permission on the leader.
     #[error("the leader denied the read: grant this node CLUSTER_ACTION on the cluster")]

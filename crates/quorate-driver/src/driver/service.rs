@@ -24,7 +24,6 @@ const CALLABLE: [ApiKey; 4] =
 
 /// A request from the service to the leader. Report its result as a [`ServiceInput::Response`].
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct LeaderCall {
     /// The id of the call.
     pub call: CallId,

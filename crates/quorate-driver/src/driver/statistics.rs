@@ -53,13 +53,10 @@ pub struct RaftStatistics {
     /// Whether this replica has learned that its log is from before a recovery.
     pub is_retired: bool,
     /// See [`Replica::knows_other_history`].
-    #[doc(hidden)]
     pub knows_other_history: bool,
     /// A description of another recovery of the cluster, if a peer of this sole voter leads one.
-    #[doc(hidden)]
     pub rival: Option<String>,
     /// See [`Replica::is_newcomer`].
-    #[doc(hidden)]
     pub is_newcomer: bool,
     /// Whether this replica adds itself to the voters, and that is not committed yet.
     pub is_joining: bool,
@@ -218,7 +215,6 @@ impl<R: Replies> Driver<R> {
 
     /// Sets the alarms about the application. Returns the progress of all replicas if this
     /// one leads, and the reason why its snapshots fail.
-    #[doc(hidden)]
     pub fn on_app_report(
         &mut self,
         now: Instant,
@@ -229,7 +225,6 @@ impl<R: Replies> Driver<R> {
     }
 
     /// Sets or clears [`RaftStatistics::rival`], and with it the alarm `two-histories`.
-    #[doc(hidden)]
     pub fn set_rival(&mut self, message: Option<String>) {
         self.alarms.rival = message;
     }

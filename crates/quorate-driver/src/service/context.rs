@@ -102,7 +102,6 @@ impl Context<'_> {
 
     /// The time by which the fetch timeout would have replaced the last leader whose host was silent.
     /// It is in the future after an early election. Clients do not notice the loss any sooner.
-    #[doc(hidden)]
     pub fn failover_timeout_at(&self) -> Instant {
         self.state.failover_timeout_at
     }

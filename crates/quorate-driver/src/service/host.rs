@@ -17,7 +17,6 @@ use crate::{CommittedBatch, Leadership, SnapshotReader, SnapshotRecords, StateMa
 
 /// The limits and the random seed of a [`ServiceHost`].
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct HostConfig {
     /// The size limit of a batch. It must not exceed the replica's.
     pub max_batch_bytes: usize,
@@ -52,7 +51,6 @@ impl HostConfig {
 
 /// An input of a [`ServiceHost`].
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum ServiceInput {
     /// A request for one of the service's APIs. The caller bounds the number of open requests.
     Request {
@@ -80,16 +78,16 @@ pub enum ServiceInput {
     /// The ids of the latest voter set, committed or not.
     Voters(Vec<NodeId>),
     /// Causes a [`ServiceEvent::Wake`]. The caller bounds their number.
-    #[doc(hidden)]
     Wake,
     /// Sets [`Context::failover_timeout_at`].
-    #[doc(hidden)]
-    LeaderHostSilent { timeout_at: Instant },
+    LeaderHostSilent {
+        /// The time at which the fetch timeout would have ended.
+        timeout_at: Instant,
+    },
 }
 
 /// An action that the owner of a [`ServiceHost`] carries out, in order.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum ServiceAction {
     /// Append records in one batch. If that fails, drop the epoch's later appends and resign.
     Append {

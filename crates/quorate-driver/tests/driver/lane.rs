@@ -104,14 +104,17 @@ fn what_is_written_is_loaded_and_damage_ends_it_early() {
     assert_eq!(snapshot.id, id(90));
     let snapshots = lane.snapshots().clone();
     let mut loaded = Loaded::default();
-    assert!(load_snapshot(&snapshots, id(90), &mut loaded).unwrap());
+    assert!(load_snapshot(&snapshots, id(90), &mut loaded, || ()).unwrap().is_some());
     assert_eq!((loaded.of, &loaded.values), (Some((id(90), 555)), &values(2000)));
-    assert!(!load_snapshot(&snapshots, id(91), &mut loaded).unwrap(), "there is none");
+    assert!(
+        load_snapshot(&snapshots, id(91), &mut loaded, || ()).unwrap().is_none(),
+        "there is none"
+    );
 
     let path = log_dir().join(checkpoint::file_name(id(90)));
     let position = usize::try_from(snapshot.size).unwrap() / 2;
     assert!(fs.damage(&path, position, 3));
-    let result = load_snapshot(&snapshots, id(90), &mut loaded);
+    let result = load_snapshot(&snapshots, id(90), &mut loaded, || ());
     assert!(matches!(result, Err(StorageError::Corrupt { .. })), "{result:?}");
     assert!(loaded.values.len() < 2000 && values(2000).starts_with(&loaded.values));
 }

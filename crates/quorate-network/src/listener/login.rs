@@ -125,8 +125,7 @@ mod tests {
         });
         let ((inbox, _requests), (snapshots, _wanted)) = (mpsc::channel(1), mpsc::channel(1));
         let limits = Limits::new(100, 100, 1 << 20, 1 << 20);
-        let listener =
-            Listener::bind_with_security(config, limits, context, inbox, snapshots, None, security);
+        let listener = Listener::bind(config, limits, context, inbox, snapshots, None, security);
         let listener = listener.await.unwrap();
         let mut client = TcpStream::connect(listener.address()).await.unwrap();
         let read = timeout(Duration::from_secs(60), client.read(&mut [0])).await;

@@ -72,7 +72,6 @@ impl Reply {
     }
 
     /// The part that the request plays in a stream.
-    #[doc(hidden)]
     pub fn mark(&self) -> Option<Mark> {
         match self.0 {
             Destination::Once(_) => None,
@@ -82,7 +81,6 @@ impl Reply {
     }
 
     /// The destination of one push, if the request offers a stream.
-    #[doc(hidden)]
     pub fn for_push(&self) -> Option<Reply> {
         let Destination::Stream { queue, budget, .. } = &self.0 else { return None };
         let (queue, budget) = (queue.clone(), budget.clone());

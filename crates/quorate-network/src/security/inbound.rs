@@ -116,7 +116,6 @@ impl ListenerSecurity {
     }
 
     /// Like [`ListenerSecurity::new`], but leaves it to the caller to log the findings.
-    #[doc(hidden)]
     pub fn load(
         settings: &Settings,
         listener: &ListenerName,
@@ -183,7 +182,6 @@ impl ListenerSecurity {
     }
 
     /// The state of the revocation lists, if revocation is checked.
-    #[doc(hidden)]
     pub fn revocation_report(&self) -> Option<RevocationReport> {
         self.inbound.as_ref()?.tls.as_ref()?.0.revocation_report()
     }
@@ -194,7 +192,6 @@ impl ListenerSecurity {
     }
 
     /// The [warnings](Self::warnings) with their impact.
-    #[doc(hidden)]
     pub fn findings(&self) -> &[Finding] {
         self.inbound.as_ref().map_or(&[], |inbound| &inbound.findings)
     }

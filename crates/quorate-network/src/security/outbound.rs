@@ -74,7 +74,6 @@ impl Connector {
     }
 
     /// Like [`Connector::for_listener`], but leaves it to the caller to log the findings.
-    #[doc(hidden)]
     pub fn load(
         settings: &Settings,
         listener: &ListenerName,
@@ -94,7 +93,6 @@ impl Connector {
     }
 
     /// The state of the revocation lists, if revocation is checked.
-    #[doc(hidden)]
     pub fn revocation_report(&self) -> Option<RevocationReport> {
         self.outbound.as_ref()?.tls.as_ref()?.0.revocation_report()
     }
@@ -105,7 +103,6 @@ impl Connector {
     }
 
     /// The [warnings](Self::warnings) with their impact.
-    #[doc(hidden)]
     pub fn findings(&self) -> &[Finding] {
         self.outbound.as_ref().map_or(&[], |outbound| &outbound.findings)
     }

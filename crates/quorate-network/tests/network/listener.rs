@@ -52,10 +52,17 @@ async fn listen_with(
         patience: PATIENCE,
         request_max_bytes: REQUEST_MAX,
     };
-    let listener =
-        Listener::bind_with_service(config, limits.clone(), receiver, sender, wishes, service)
-            .await
-            .unwrap();
+    let listener = Listener::bind(
+        config,
+        limits.clone(),
+        receiver,
+        sender,
+        wishes,
+        service,
+        Default::default(),
+    )
+    .await
+    .unwrap();
     Served { listener, limits, inbox, snapshots, _context: context }
 }
 
@@ -365,7 +372,7 @@ async fn what_needs_no_state_is_answered_without_the_driver() {
     // Nobody reads the inbox.
     let address = served.listener.address();
     let endpoint = Endpoint::new("127.0.0.1", address.port());
-    let mut client = Client::connect(&endpoint, "tool", LONG).await.unwrap();
+    let mut client = Client::connect(&Default::default(), &endpoint, "tool", LONG).await.unwrap();
     assert_eq!(client.versions().choose(ApiKey::Vote), Some(2));
     assert_eq!(client.versions().choose(ApiKey::DescribeReplica), Some(0));
     let (answer, version) = client.call(&ApiVersionsRequest::default()).await.unwrap();
@@ -395,13 +402,16 @@ async fn a_tool_gets_its_answers_or_an_error_that_names_the_node() {
             incoming.reply.send(refusal, Vec::new());
         }
     });
-    let mut client = Client::connect(&endpoint, "tool", LONG).await.unwrap();
+    let mut client = Client::connect(&Default::default(), &endpoint, "tool", LONG).await.unwrap();
     let (answer, _) = client.call(&DescribeReplicaRequest::default()).await.unwrap();
     assert_eq!(answer.error_code, BROKER_NOT_AVAILABLE);
     drop(client);
     driver.abort();
     let _ = driver.await;
-    let error = Client::connect(&endpoint, "tool", LONG).await.unwrap_err().to_string();
+    let error = Client::connect(&Default::default(), &endpoint, "tool", LONG)
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.contains(&endpoint.to_string()) && error.contains("refused"), "{error}");
 }
 
@@ -409,7 +419,7 @@ async fn a_tool_gets_its_answers_or_an_error_that_names_the_node() {
 async fn a_wish_for_a_snapshot_goes_to_the_node_and_not_to_its_replica() {
     let mut served = listen(wide()).await;
     let endpoint = Endpoint::new("127.0.0.1", served.listener.address().port());
-    let mut client = Client::connect(&endpoint, "tool", LONG).await.unwrap();
+    let mut client = Client::connect(&Default::default(), &endpoint, "tool", LONG).await.unwrap();
     let wish = SnapshotWish { max_wait: Duration::from_secs(1), awaited: None };
     let asked = tokio::spawn(async move {
         let answer = client.call(&wish_out(&wish)).await;
@@ -427,7 +437,7 @@ async fn a_wish_for_a_snapshot_goes_to_the_node_and_not_to_its_replica() {
     let asked = tokio::spawn(async move { client.call(&wish_out(&wish)).await });
     drop(served.snapshots.recv().await.unwrap().reply);
     assert!(asked.await.unwrap().is_err());
-    let mut client = Client::connect(&endpoint, "tool", LONG).await.unwrap();
+    let mut client = Client::connect(&Default::default(), &endpoint, "tool", LONG).await.unwrap();
     let asked = tokio::spawn(async move { client.call(&wish_out(&wish)).await });
     let wanted = served.snapshots.recv().await.unwrap();
     asked.abort();
@@ -449,9 +459,17 @@ async fn an_address_in_use_is_named() {
         patience: LONG,
         request_max_bytes: REQUEST_MAX,
     };
-    let error = Listener::bind(config, wide(), receiver, mpsc::channel(1).0, mpsc::channel(1).0)
-        .await
-        .unwrap_err();
+    let error = Listener::bind(
+        config,
+        wide(),
+        receiver,
+        mpsc::channel(1).0,
+        mpsc::channel(1).0,
+        None,
+        Default::default(),
+    )
+    .await
+    .unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::AddrInUse);
     assert!(error.to_string().contains(&format!("CONTROLLER cannot bind 127.0.0.1:{port}")));
 }

@@ -34,7 +34,7 @@ impl Sender {
     fn new(request_timeout: Duration) -> Sender {
         let config = PeersConfig { request_timeout, ..PeersConfig::new("raft-client-1", CLUSTER) };
         let resolver = Resolver::new(|_| Err(std::io::Error::other("unknown host")));
-        let (peers, events) = Peers::with_resolver(config, resolver);
+        let (peers, events) = Peers::new(config, resolver, Default::default());
         Sender { peers, events, next: 0 }
     }
 
@@ -46,7 +46,7 @@ impl Sender {
     fn send_to(&mut self, to: &Destination, request: Request) -> CorrelationId {
         self.next += 1;
         let id = CorrelationId(self.next);
-        self.peers.send(to, id, request);
+        self.peers.send(to, id, request, false);
         id
     }
 
@@ -308,8 +308,17 @@ async fn requests_reach_a_listener_and_their_answers_come_back() {
         request_max_bytes: 1 << 20,
     };
     let limits = Limits::new(10, 10, 1 << 20, 64 << 20);
-    let listener =
-        Listener::bind(config, limits.clone(), context, inbox, mpsc::channel(1).0).await.unwrap();
+    let listener = Listener::bind(
+        config,
+        limits.clone(),
+        context,
+        inbox,
+        mpsc::channel(1).0,
+        None,
+        Default::default(),
+    )
+    .await
+    .unwrap();
     let port = listener.address().port();
     tokio::spawn(async move {
         while let Some(incoming) = incoming.recv().await {
@@ -623,7 +632,7 @@ async fn a_vote_goes_to_a_found_voter_after_the_search_for_a_leader_has_reached_
     }
     let resolver = Resolver::new(|_| Ok([2, 3].map(|it| ([127, 0, 0, it], 0).into()).into()));
     let (peers, events) =
-        Peers::with_resolver(PeersConfig::new("raft-client-1", CLUSTER), resolver);
+        Peers::new(PeersConfig::new("raft-client-1", CLUSTER), resolver, Default::default());
     let mut sender = Sender { peers, events, next: 0 };
     let Request::Vote(mut named) = vote(2, true) else { unreachable!() };
     named.voter = Some(quorate_core::ids::ReplicaKey::new(NodeId(2), None));

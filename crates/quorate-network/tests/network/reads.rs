@@ -55,7 +55,8 @@ fn index(offset: i64) -> ExtensionResponse {
 
 #[tokio::test]
 async fn rounds_overlap_up_to_a_limit_and_each_gets_its_own_response() {
-    let ((listener, endpoint), (mut peers, mut events)) = (bind().await, Peers::new(config()));
+    let ((listener, endpoint), (mut peers, mut events)) =
+        (bind().await, Peers::new(config(), Default::default(), Default::default()));
     let to = Destination { id: NodeId(2), endpoint };
     let (leader, epoch, endpoints) = (NodeId(1), Epoch(1), Default::default());
     let round = Request::BeginQuorumEpoch(BeginQuorumEpochRequest {
@@ -64,11 +65,11 @@ async fn rounds_overlap_up_to_a_limit_and_each_gets_its_own_response() {
         epoch,
         endpoints,
     });
-    peers.send(&to, CorrelationId(1), round.clone());
+    peers.send(&to, CorrelationId(1), round.clone(), false);
     let (mut stream, mut frames) = (accept(&listener, true).await, Vec::new());
     for id in 2..=33 {
         frames.push(next(&mut stream).await);
-        peers.send(&to, CorrelationId(id), round.clone());
+        peers.send(&to, CorrelationId(id), round.clone(), false);
     }
     assert!(timeout(QUIET, read_frame(&mut stream)).await.is_err());
     for (number, frame) in (1_u8..).zip(frames) {
@@ -92,9 +93,9 @@ async fn rounds_overlap_up_to_a_limit_and_each_gets_its_own_response() {
     }
     // The round that was held back is in flight now. Another request replaces it and the next.
     next(&mut stream).await;
-    peers.send(&to, CorrelationId(34), round);
+    peers.send(&to, CorrelationId(34), round, false);
     next(&mut stream).await;
-    peers.send(&to, CorrelationId(35), vote(2, false));
+    peers.send(&to, CorrelationId(35), vote(2, false), false);
     let request = decode_request(next(&mut accept(&listener, true).await).await, &context());
     assert!(matches!(request, Ok(Decoded::Request(Request::Vote(_), _))));
 }
@@ -138,7 +139,7 @@ async fn a_listener_admits_a_bounded_number_of_requests_and_responds_in_order() 
     let (context, inbox, snapshots) =
         (watch::channel(context()).1, mpsc::channel(1).0, mpsc::channel(1).0);
     let listener =
-        Listener::bind_with_service(config, limits, context, inbox, snapshots, Some(route))
+        Listener::bind(config, limits, context, inbox, snapshots, Some(route), Default::default())
             .await
             .unwrap();
     let mut stream = TcpStream::connect(listener.address()).await.unwrap();

@@ -11,8 +11,8 @@ use quorate_admin::download::{Download, SnapshotCursor, Source};
 use quorate_admin::{Admin, QuorumDescription};
 use quorate_core::{Endpoint, Epoch, Offset, OffsetAndEpoch};
 use quorate_driver::app::history;
-use quorate_storage::backup::{self as frame, Reader, Writer};
-use quorate_storage::{RealFs, SnapshotContent};
+use quorate_storage::backup::{Reader, Writer};
+use quorate_storage::{RealFs, SnapshotContent, backup as frame};
 use quorate_wire::batch::Batch;
 use quorate_wire::control::ControlRecord;
 use quorate_wire::message::Listener;
@@ -87,13 +87,11 @@ impl Backup {
     }
 
     /// Whether a file claims to be the backup of an application, and not that of a controller.
-    #[doc(hidden)]
     pub fn is_of_application(file: &Path) -> bool {
         Reader::open(&RealFs, file).is_ok_and(|reader| header(&reader)["application"] == true)
     }
 
     /// The blocking form of [`Replicated::backup`], for a tool.
-    #[doc(hidden)]
     pub fn download(
         admin: &Admin,
         source: Source,
@@ -148,7 +146,7 @@ impl Backup {
             return Err(BackupError::Invalid(format!("{} is not a regular file", file.display())));
         }
         let dir = file.parent().filter(|dir| *dir != Path::new("")).unwrap_or(Path::new("."));
-        let random = crate::random_directory_id().map_err(failed)?;
+        let random = crate::raw::random_directory_id().map_err(failed)?;
         let part = dir.join(format!(".quorate-backup-{random}"));
         let out = File::options().write(true).create_new(true).mode(0o600).open(&part);
         let saved = out.map_err(failed).and_then(|out| {

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::OnceCell;
 
-use crate::{Handle, ReadError};
+use crate::raw::{Handle, ReadError};
 
 type Group = Arc<OnceCell<Result<(), ReadError>>>;
 

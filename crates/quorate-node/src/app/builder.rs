@@ -22,8 +22,8 @@ use super::sender::Sender;
 use super::{
     App, FormatError, LISTENER, Replicated, StartError, VoterPool, initial_state, replaced,
 };
+use crate::raw::{Node, NodeConfig};
 use crate::readiness::Readiness;
-use crate::{Node, NodeConfig};
 
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 const MIN_SNAPSHOT_INTERVAL_BYTES: u64 = 32 << 20;
@@ -245,7 +245,7 @@ impl<A: App> Builder<A> {
     }
 
     /// Sets the authorizer of all requests to this node. Forwarded writes are
-    /// [`ApiKey::Envelope`](crate::ApiKey::Envelope). Without one, every client may do everything.
+    /// [`ApiKey::Envelope`](crate::raw::ApiKey::Envelope). Without one, every client may do everything.
     pub fn authorizer(self, authorizer: impl Authorizer + 'static) -> Self {
         Builder { authorizer: Some(Arc::new(authorizer)), ..self }
     }
@@ -266,7 +266,8 @@ impl<A: App> Builder<A> {
     /// See [`StartError`].
     pub async fn start(self, app: A) -> Result<Replicated<A>, StartError> {
         let started = tokio::task::spawn_blocking(|| self.start_blocking(app)).await;
-        let replicated = started.map_err(|error| crate::StartError::Thread(error.into()))??;
+        let replicated =
+            started.map_err(|error| crate::raw::StartError::Thread(error.into()))??;
         tokio::spawn(replicated.report_stop());
         Ok(replicated)
     }
@@ -290,7 +291,7 @@ impl<A: App> Builder<A> {
             super::join::leave_to_pool(&self.dir)?;
         }
         let config = self.config(&directory)?;
-        let random = random_directory_id().map_err(crate::StartError::Thread)?;
+        let random = random_directory_id().map_err(crate::raw::StartError::Thread)?;
         let writer = random.as_bytes()[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte));
         let cluster = directory.cluster_id();
         let writes = Writer::new(writer, cluster, config.core.max_batch_bytes);
@@ -304,7 +305,7 @@ impl<A: App> Builder<A> {
             Machine::open(app, cluster, writer, |at| directory.has_position(at), report)?
                 .with_authorizer(self.authorizer);
         link.deadlines.get_or_init(|| machine.deadlines());
-        link.set_resumed(crate::StateMachine::resumes_at(&machine));
+        link.set_resumed(crate::raw::StateMachine::resumes_at(&machine));
         let (state, core) = (machine.state(), config.core.clone());
         let reports = machine.reports();
         reports.set_max_format(self.max_format.min(LATEST_FORMAT));

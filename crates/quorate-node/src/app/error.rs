@@ -80,7 +80,7 @@ pub enum StartError {
     State(#[from] StateError),
     /// The listener or the threads cannot start.
     #[error(transparent)]
-    Node(#[from] crate::StartError),
+    Node(#[from] crate::raw::StartError),
     /// The directory cannot be formatted, is another node's, or has an unfinished recovery.
     #[error(transparent)]
     Format(#[from] FormatError),
@@ -160,7 +160,6 @@ pub enum BackupError {
     },
 }
 
-#[doc(hidden)]
 impl From<backup::Error> for BackupError {
     fn from(backup::Error { kind, message, next_step }: backup::Error) -> BackupError {
         let text = next_step.into_iter().fold(message, |text, step| format!("{text}; {step}"));

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 
 use super::backup::write_snapshot;
 use super::{App, BackupError, FormatError, StartError, StateError, Status};
-use crate::Handle;
+use crate::raw::Handle;
 
 /// The position of a state that precedes its cluster's log.
 pub(super) const POSITION: OffsetAndEpoch = OffsetAndEpoch { offset: Offset(1), epoch: Epoch(1) };

@@ -27,7 +27,7 @@ use tokio::time::{Instant, sleep};
 use super::error::parse_address;
 use super::format::initial_directory_id;
 use super::{FormatError, StartError};
-use crate::Handle;
+use crate::raw::Handle;
 
 /// Exists from the format until the directory has been a voter's. Until then a removal in the log is
 /// that of the old disk, whose identity the directory may have taken.
@@ -69,7 +69,7 @@ impl Membership {
         }
         let found = async { Ok(self.find_cluster(peers, connector, timeout).await) };
         let found = quorate_admin::block_on(found)
-            .map_err(|error| crate::StartError::Thread(io::Error::other(error)))??;
+            .map_err(|error| crate::raw::StartError::Thread(io::Error::other(error)))??;
         create_dirs(&RealFs, dir).map_err(FormatError::Storage)?;
         // The format syncs the directory.
         File::create(dir.join(MARKER_FILE))
@@ -96,7 +96,7 @@ impl Membership {
         if repair.is_some_and(|repair| repair.is_damage()) {
             return Ok(None);
         }
-        Ok(Some(random_directory_id().map_err(crate::StartError::Thread)?))
+        Ok(Some(random_directory_id().map_err(crate::raw::StartError::Thread)?))
     }
 
     /// The guard covers only the listed voters, but the cluster may have moved to the other peers.

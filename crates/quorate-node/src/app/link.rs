@@ -155,7 +155,6 @@ impl<R> Link<R> {
                 self.failure.get_or_init(|| error.clone());
                 self.stop.notify_one();
             }
-            _ => {}
         }
         self.update(|writer| writer.on_update(update));
     }

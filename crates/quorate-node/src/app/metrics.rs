@@ -9,7 +9,7 @@ use quorate_core::message::ReplicaProgress;
 
 use super::backup::address;
 use super::{App, Histogram, NotReady, Replicated, Status, StorageHealth};
-use crate::NodeStatistics;
+use crate::raw::NodeStatistics;
 use crate::readiness::reason;
 
 /// The condition of a node at one moment. Counters start at zero with the node.

@@ -159,7 +159,6 @@ impl Recovery {
     }
 
     /// Whether the first data record in a node's directory is that of an application.
-    #[doc(hidden)]
     pub fn is_of_application(dir: &Path) -> bool {
         let log_dir = dir.join(LOG_DIR);
         let snapshots = Snapshots::new(RealFs, &log_dir);
@@ -336,7 +335,7 @@ impl Recovery {
 
     fn install(&self, backup: &Backup, reader: &Reader, result: &mut Recovered) -> Result<()> {
         let (start, now_ms) = (self.start(backup)?, wall_ms());
-        let id = crate::random_directory_id().map_err(|source| self.io(source))?;
+        let id = crate::raw::random_directory_id().map_err(|source| self.io(source))?;
         let voters = VoterSet::default().with(self.node, voter(id, &self.address)?);
         let version = KRaftVersion(1);
         let control = [ControlRecord::KRaftVersion(version), ControlRecord::Voters(voters)];

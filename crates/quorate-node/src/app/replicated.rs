@@ -16,7 +16,7 @@ use super::barrier::Barriers;
 use super::error::parse_address;
 use super::link::Link;
 use super::{App, Builder, Result, Status, Stopped, VoterError, WriteError};
-use crate::{Node, NotTaken};
+use crate::raw::{Node, NotTaken};
 
 /// A running replica of an [`App`]. Cheap to clone. Dropping the last clone shuts the node down in
 /// the background.

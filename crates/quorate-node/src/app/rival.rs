@@ -63,7 +63,7 @@ impl RivalCheck {
             Ok(Ok(()))
         };
         quorate_admin::block_on(first_rival)
-            .map_err(|error| crate::StartError::Thread(io::Error::other(error)))?
+            .map_err(|error| crate::raw::StartError::Thread(io::Error::other(error)))?
     }
 
     /// The role does not matter, because the other recovery may be in an election.

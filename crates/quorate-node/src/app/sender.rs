@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use super::link::Link;
 use super::pace::Pace;
 use crate::clock::Clock;
-use crate::{Handle, Node};
+use crate::raw::{Handle, Node};
 
 const BACKOFF: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
@@ -259,7 +259,7 @@ impl<R: Send + 'static> Sender<R> {
                     in_flight.pop_front();
                     received = Instant::now();
                     pace.record(sent, received);
-                    is_accepted = self.link.update(|writer| writer.on_response_in(slot, &response));
+                    is_accepted = self.link.update(|writer| writer.on_response(slot, &response));
                     *has_succeeded |= is_accepted;
                     if !is_accepted && in_flight.is_empty() {
                         sleep(BACKOFF).await;
@@ -287,7 +287,7 @@ impl<R: Send + 'static> Sender<R> {
             sleep_until(at).await;
         }
         loop {
-            if let Some(request) = self.link.writer().next_request_beside(epoch, busy) {
+            if let Some(request) = self.link.writer().next_request(epoch, busy) {
                 return request;
             }
             self.link.unsent.notified().await;
@@ -305,7 +305,7 @@ impl<R: Send + 'static> Sender<R> {
         let endpoint = sets.find_map(|voters| voters.endpoint(leader, &self.listener));
         let endpoint = endpoint.ok_or("its address is not known yet")?;
         let client_id = format!("forward-client-{}", self.id);
-        let client = Client::connect_with(&self.connector, endpoint, &client_id, timeout);
+        let client = Client::connect(&self.connector, endpoint, &client_id, timeout);
         client.await.map_err(|error| error.to_string())
     }
 }

@@ -27,6 +27,7 @@ mod writes;
 
 use std::time::Duration;
 
+use quorate_admin::Connector;
 use quorate_node::app::{App, Builder, Context, Replicated, Result, Snapshot, SnapshotReader};
 use quorate_node::testing::Cluster;
 
@@ -84,11 +85,10 @@ async fn list(node: &Replicated<List>) -> Vec<String> {
 
 /// The alarms that a node gives to the tools, one per line.
 async fn alarms<A: App>(node: &Replicated<A>) -> String {
-    let endpoint =
-        quorate_node::admin::Endpoint::new("127.0.0.1", node.local_addresses()[0].port());
-    let mut connection = quorate_node::admin::Connection::open(&endpoint, LONG).await.unwrap();
-    let findings =
-        quorate_node::admin::diagnose_node(&connection.describe_replica().await.unwrap());
+    let endpoint = quorate_admin::Endpoint::new("127.0.0.1", node.local_addresses()[0].port());
+    let mut connection =
+        quorate_admin::Connection::open(&Connector::plaintext(), &endpoint, LONG).await.unwrap();
+    let findings = quorate_admin::diagnose_node(&connection.describe_replica().await.unwrap());
     findings.iter().map(|it| format!("{}: {}\n", it.kind.code(), it.message)).collect()
 }
 

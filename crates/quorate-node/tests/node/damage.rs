@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_node::{Node, Outcome, StopReason, StorageHealth};
+use quorate_node::raw::{Node, Outcome, StopReason, StorageHealth};
 use quorate_storage::{LOG_DIR, RealFs, repair};
 use quorate_testkit::local::{LocalCluster, Recorder, Snapshots, run, until};
 

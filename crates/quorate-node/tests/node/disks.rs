@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{Epoch, NodeId, Offset};
-use quorate_node::{CommittedBatch, Directory, LeaderToken, Node, Outcome, StopReason};
+use quorate_node::raw::{CommittedBatch, Directory, LeaderToken, Node, Outcome, StopReason};
 use quorate_storage::mem_fs::{Fault, MemFs, OperationKind};
 use quorate_storage::{LOG_DIR, Options, RollLimits, read_log};
 use quorate_testkit::TIMEOUT;

@@ -1,13 +1,14 @@
 //! A shutdown or a leadership transfer does not interrupt a service's work.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{Instant, NodeId};
-use quorate_node::service::{ApiSpec, Context, Service, ServiceEvent};
-use quorate_node::{CommittedBatch, Leadership, Node, StateMachine, TransferError};
+use quorate_node::raw::service::{ApiSpec, Context, Service, ServiceEvent};
+use quorate_node::raw::{CommittedBatch, Leadership, Node, StateMachine, TransferError};
 use quorate_testkit::local::{LocalCluster, run, until};
 
 const STEP: Duration = Duration::from_millis(5);

@@ -9,7 +9,7 @@ use std::{io, thread};
 use quorate_core::Endpoint;
 use quorate_core::voters::VoterSet;
 use quorate_network::{Client, Limits};
-use quorate_node::{Node, Outcome, Resolver};
+use quorate_node::raw::{Node, Outcome, Resolver};
 use quorate_testkit::TIMEOUT;
 use quorate_testkit::local::{LocalCluster, Recorder, run, until};
 use quorate_wire::message::ApiVersionsRequest;
@@ -104,8 +104,9 @@ fn a_voter_reaches_a_full_node_and_a_new_client_replaces_an_idle_one() {
         });
         cluster.start(1);
         let endpoint = cluster.endpoint(1);
-        let mut idle = Client::connect(&endpoint, "idle", TIMEOUT).await.unwrap();
-        let _new = Client::connect(&endpoint, "new", TIMEOUT).await.unwrap();
+        let mut idle =
+            Client::connect(&Default::default(), &endpoint, "idle", TIMEOUT).await.unwrap();
+        let _new = Client::connect(&Default::default(), &endpoint, "new", TIMEOUT).await.unwrap();
         assert!(idle.call(&ApiVersionsRequest::default()).await.is_err());
         cluster.start(2);
         let (leader, token) = cluster.settled().await;

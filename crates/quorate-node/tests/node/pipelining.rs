@@ -7,7 +7,7 @@ use quorate_core::io::{CorrelationId, Destination};
 use quorate_core::message::*;
 use quorate_core::{Endpoints, Epoch, ListenerName, NodeId, Offset, ReplicaKey};
 use quorate_network::{Listener, PeerEvent, Peers, PeersConfig};
-use quorate_node::{Node, NodeConfig, Outcome};
+use quorate_node::raw::{Node, NodeConfig, Outcome};
 use quorate_rpc::server::ServerContext;
 use quorate_rpc::stream::Mark;
 use quorate_testkit::local::{LocalCluster, Recorder, run};
@@ -32,8 +32,11 @@ async fn fetch_from_a_leader(pipelining: bool) {
     cluster.end_empty_wait(&[1, 2]);
     start(&mut cluster, 2, true);
     let config = PeersConfig::new("voter-3", &start(&mut cluster, 1, pipelining));
-    let (mut peers, mut events) =
-        Peers::new(PeersConfig { request_timeout: Duration::from_secs(600), ..config });
+    let (mut peers, mut events) = Peers::new(
+        PeersConfig { request_timeout: Duration::from_secs(600), ..config },
+        Default::default(),
+        Default::default(),
+    );
     let (_, token) = cluster.settled().await;
     cluster.stop(2).await;
     let end = cluster.describe(1).await.log_end;
@@ -50,7 +53,7 @@ async fn fetch_from_a_leader(pipelining: bool) {
             endpoints: Endpoints::new(),
             header_only: false,
         };
-        peers.send_or_offer(&leader, id, Request::Fetch(fetch), true);
+        peers.send(&leader, id, Request::Fetch(fetch), true);
     };
     let mut receive = async || match events.recv().await.unwrap() {
         PeerEvent::Response {
@@ -97,8 +100,17 @@ async fn lead_a_follower(pipelining: bool) {
     let config =
         NodeConfig::listener(ListenerName::new("CONTROLLER"), "127.0.0.1", cluster.port(1));
     let limits = NodeConfig::limits(10, 10, 1 << 20);
-    let _listener =
-        Listener::bind(config, limits, context, inbox, mpsc::channel(1).0).await.unwrap();
+    let _listener = Listener::bind(
+        config,
+        limits,
+        context,
+        inbox,
+        mpsc::channel(1).0,
+        None,
+        Default::default(),
+    )
+    .await
+    .unwrap();
     let range = LogRange { from: Offset(0), to: Offset(0), max_bytes: 0, generation: 0 };
     let response = Response::Fetch(FetchResponse {
         error: ErrorCode::NONE,

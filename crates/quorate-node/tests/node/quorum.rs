@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::Offset;
-use quorate_node::{NotAppended, Outcome, StopReason};
+use quorate_node::raw::{NotAppended, Outcome, StopReason};
 use quorate_storage::RollLimits;
 use quorate_testkit::local::{LocalCluster, Recorder, run};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_node::{Outcome, ReadError};
+use quorate_node::raw::{Outcome, ReadError};
 use quorate_testkit::local::{LocalCluster, Recorder, run};
 
 /// Starts a node that applies slowly enough that a read which skips the wait misses a record.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_node::{Directory, Node, NodeConfig, Outcome, StopReason, random_directory_id};
+use quorate_node::raw::{Directory, Node, NodeConfig, Outcome, StopReason, random_directory_id};
 use quorate_storage::{Options, RealFs};
 use quorate_testkit::local::{Behavior, LISTENER, LocalCluster, Recorder, Step, run, until};
 

@@ -1,7 +1,8 @@
 //! A small service on real sockets.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicI16, Ordering::SeqCst};
+use std::sync::atomic::AtomicI16;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -9,8 +10,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate_core::message::code::{NOT_CONTROLLER, NOT_LEADER_OR_FOLLOWER};
 use quorate_network::Client;
-use quorate_node::service::{ApiSpec, CallId, Context, ReplyId, Service, ServiceEvent};
-use quorate_node::{CommittedBatch, Leadership, Node, StateMachine};
+use quorate_node::raw::service::{ApiSpec, CallId, Context, ReplyId, Service, ServiceEvent};
+use quorate_node::raw::{CommittedBatch, Leadership, Node, StateMachine};
 use quorate_testkit::TIMEOUT;
 use quorate_testkit::local::{LocalCluster, run, until};
 use quorate_wire::message::{ApiKey, EnvelopeRequest, EnvelopeResponse, RemoveRaftVoterRequest};
@@ -86,7 +87,7 @@ fn start() -> (LocalCluster, BTreeMap<i32, Applied>) {
 }
 
 async fn connect(cluster: &LocalCluster, id: i32) -> Client {
-    Client::connect(&cluster.endpoint(id), "test", TIMEOUT).await.unwrap()
+    Client::connect(&Default::default(), &cluster.endpoint(id), "test", TIMEOUT).await.unwrap()
 }
 
 async fn write(cluster: &LocalCluster, id: i32, data: impl Into<Bytes>) -> i16 {

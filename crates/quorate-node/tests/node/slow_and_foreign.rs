@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{Offset, OffsetAndEpoch};
-use quorate_node::{Outcome, SnapshotTriggers, StopReason};
+use quorate_node::raw::{Outcome, SnapshotTriggers, StopReason};
 use quorate_storage::{RealFs, read_log};
 use quorate_testkit::local::{
     Behavior, Event, LocalCluster, Recorder, Snapshots, Step, run, until,

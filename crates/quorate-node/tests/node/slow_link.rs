@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_node::{NodeConfig, Outcome};
+use quorate_node::raw::{NodeConfig, Outcome};
 use quorate_testkit::local::{
     Event, LocalCluster, Recorder, Snapshots, endpoints, run, static_voters, until,
 };

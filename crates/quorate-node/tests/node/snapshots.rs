@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{Offset, OffsetAndEpoch};
 use quorate_network::Client;
-use quorate_node::{LeaderToken, NotTaken, Outcome, Retention, SnapshotTriggers, conformance};
+use quorate_node::raw::{LeaderToken, NotTaken, Outcome, Retention, SnapshotTriggers, conformance};
 use quorate_storage::{LOG_DIR, RealFs, RollLimits, SnapshotContent, checkpoint};
 use quorate_testkit::local::{
     Behavior, Event, LocalCluster, Recorder, Snapshots, Step, run, until,
@@ -306,7 +306,8 @@ fn a_snapshot_that_is_being_fetched_outlasts_cleaning() {
         cluster.start_machine(1, new_table());
         let leader = cluster.settled().await;
         let endpoint = cluster.endpoint(1);
-        let mut client = Client::connect(&endpoint, "test", TIMEOUT).await.unwrap();
+        let mut client =
+            Client::connect(&Default::default(), &endpoint, "test", TIMEOUT).await.unwrap();
         let mut map = Map::new();
         let mut fetched = None;
         for round in 0..4 {

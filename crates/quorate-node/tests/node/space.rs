@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use quorate_core::io::Snapshot;
-use quorate_node::{NotTaken, Outcome, SnapshotTriggers};
+use quorate_node::raw::{NotTaken, Outcome, SnapshotTriggers};
 use quorate_storage::mem_fs::MemFs;
 use quorate_storage::{FileSystem as _, LOG_DIR, RollLimits};
 use quorate_testkit::local::{LocalCluster, Recorder, Snapshots, run, until};

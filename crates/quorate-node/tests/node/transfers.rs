@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_node::{NotAppended, Outcome, TransferError, Transferred};
+use quorate_node::raw::{NotAppended, Outcome, TransferError, Transferred};
 use quorate_testkit::local::{LocalCluster, Recorder, run};
 
 #[test]

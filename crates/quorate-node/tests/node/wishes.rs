@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::OffsetAndEpoch;
 use quorate_network::Client;
-use quorate_node::{LeaderToken, Outcome, Retention, SnapshotTriggers};
+use quorate_node::raw::{LeaderToken, Outcome, Retention, SnapshotTriggers};
 use quorate_rpc::create_snapshot::{
     SnapshotAnswer, SnapshotOutcome, SnapshotWish, answer_in, wish_out,
 };
@@ -45,7 +45,7 @@ impl Alone {
     }
 
     async fn client(&self) -> Client {
-        Client::connect(&self.cluster.endpoint(1), "test", LONG).await.unwrap()
+        Client::connect(&Default::default(), &self.cluster.endpoint(1), "test", LONG).await.unwrap()
     }
 
     fn size(&self, id: OffsetAndEpoch) -> u64 {
@@ -126,7 +126,8 @@ fn a_tool_hears_why_there_is_none() {
             "an embedder knows what it does"
         );
         alone.cluster.stop(1).await;
-        let gone = Client::connect(&alone.cluster.endpoint(1), "test", LONG).await;
+        let gone =
+            Client::connect(&Default::default(), &alone.cluster.endpoint(1), "test", LONG).await;
         assert!(gone.is_err());
     });
 }

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use quorate_server::balance::{Disks, Fill};
+use quorate_controller::balance::{Disks, Fill};
 
 use super::directories::Shift;
 
@@ -22,7 +22,6 @@ const LOOKAHEAD_SECONDS: u64 = 900;
 
 /// The reason why a replica stays where it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Obstacle {
     /// The replica or its new directory no longer exists.
     Gone,
@@ -207,19 +206,19 @@ mod tests {
     fn disks(free: [i64; 2], copied: Option<i64>) -> Disks {
         let mut response = DescribeLogDirsResponse::default();
         for (number, size) in [Some(50_000), copied].into_iter().enumerate() {
-            let mut topic = DescribeLogDirsTopic::default();
-            topic.name = "t".to_owned();
-            topic.partitions.extend(size.map(|size| {
-                let mut replica = DescribeLogDirsPartition::default();
-                replica.partition_size = size << 10;
-                replica.is_future_key = number == 1;
-                replica
+            let mut topic = DescribeLogDirsTopic { name: "t".to_owned(), ..Default::default() };
+            topic.partitions.extend(size.map(|size| DescribeLogDirsPartition {
+                partition_size: size << 10,
+                is_future_key: number == 1,
+                ..Default::default()
             }));
-            let mut directory = DescribeLogDirsResult::default();
-            directory.log_dir = number.to_string();
-            directory.total_bytes = (200_000 + number as i64) << 10;
-            directory.usable_bytes = free[number] << 10;
-            directory.topics = vec![topic];
+            let directory = DescribeLogDirsResult {
+                log_dir: number.to_string(),
+                total_bytes: (200_000 + number as i64) << 10,
+                usable_bytes: free[number] << 10,
+                topics: vec![topic],
+                ..Default::default()
+            };
             response.results.push(directory);
         }
         Disks::new(response, None)

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use quorate_server::balance::{Disks, Fill, Name, can_finish};
+use quorate_controller::balance::{Disks, Fill, Name, can_finish};
 
 use super::copying::{Obstacle, check_start};
 
@@ -34,15 +34,10 @@ pub struct Shifts {
 }
 
 impl Shifts {
-    /// Plans for the selected topics, as if copies took no time. Each replica moves at most once.
-    pub fn plan(disks: &Disks, is_selected: impl Fn(&str) -> bool) -> Shifts {
-        Shifts::plan_at(disks, u64::MAX, is_selected).0
-    }
-
-    /// Plans copies of `rate` bytes per second. Also returns the replicas that should move, but whose
-    /// growth during the copy does not fit even after all other moves.
-    #[doc(hidden)]
-    pub fn plan_at(
+    /// Plans copies of `rate` bytes per second for the selected topics. Each replica moves at most
+    /// once. Also returns the replicas that should move, but whose growth during the copy does not
+    /// fit even after all other moves.
+    pub fn plan(
         disks: &Disks,
         rate: u64,
         is_selected: impl Fn(&str) -> bool,
@@ -164,8 +159,12 @@ mod tests {
             response.results.push(it);
         }
         let first = Disks::new(response.clone(), None);
-        let plan =
-            Shifts::plan(&Disks::new(response, Some((&first, Default::default()))), |_| true);
+        let plan = Shifts::plan(
+            &Disks::new(response, Some((&first, Default::default()))),
+            u64::MAX,
+            |_| true,
+        )
+        .0;
         (
             plan.after.directories.iter().map(|it| it.used / 100).collect(),
             plan.moves.len(),
@@ -197,11 +196,13 @@ mod tests {
             for (path, free, sizes) in [("old", 12_000, sizes), ("new", 100_000, &[])] {
                 let mut directory = DescribeLogDirsResult::default();
                 for (index, size) in (0..).zip(sizes) {
-                    let mut topic = DescribeLogDirsTopic::default();
-                    topic.name = index.to_string();
-                    let mut replica = DescribeLogDirsPartition::default();
-                    replica.partition_index = index;
-                    replica.partition_size = (size + if index == 0 { grown } else { 0 }) << 10;
+                    let mut topic =
+                        DescribeLogDirsTopic { name: index.to_string(), ..Default::default() };
+                    let replica = DescribeLogDirsPartition {
+                        partition_index: index,
+                        partition_size: (size + if index == 0 { grown } else { 0 }) << 10,
+                        ..Default::default()
+                    };
                     topic.partitions.push(replica);
                     directory.topics.push(topic);
                 }
@@ -215,7 +216,7 @@ mod tests {
         let first = Disks::new(response(-200), None);
         let disks = Disks::new(response(0), Some((&first, std::time::Duration::from_secs(1))));
         let (plan, blocked) =
-            Shifts::plan_at(&disks, rate << 10, |topic| topic.parse().ok() != excluded);
+            Shifts::plan(&disks, rate << 10, |topic| topic.parse().ok() != excluded);
         (plan.moves.iter().map(|shift| shift.name.1).collect(), blocked)
     }
 

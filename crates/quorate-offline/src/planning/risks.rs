@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_admin::join_ids;
-use quorate_server::balance::planner::{BrokerState, Layout, Partition, Plan};
-use quorate_server::balance::{Placements, arrivals, can_finish, concurrency};
+use quorate_controller::balance::planner::{BrokerState, Layout, Partition, Plan};
+use quorate_controller::balance::{Placements, arrivals, can_finish, concurrency};
 
 use super::with_names;
 

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use quorate_controller::balance::{self, StoredPlan};
 use quorate_core::message::{ControlRecord, KRaftVersion};
 use quorate_core::retired::{RECOVERY_EPOCH_MARGIN, RECOVERY_OFFSET_MARGIN};
 use quorate_core::voters::VoterSet;
 use quorate_core::{Endpoint, Epoch, ListenerName, NodeId};
 use quorate_metadata::{BROKER_RESOURCE, Metadata, TOPIC_RESOURCE, encode_record};
 use quorate_rpc::records::control_out;
-use quorate_server::balance::{self, StoredPlan};
 use quorate_server::{split_host_port, uuid};
 use quorate_storage::SnapshotContent;
 use quorate_wire::Uuid;
@@ -19,7 +19,6 @@ use quorate_wire::metadata::{
 };
 use serde::Serialize;
 
-use super::cleanup;
 use super::evidence::{self, Knowledge, Origin, View};
 use super::file::{Manifest, NewVoter, PlanFile};
 use super::history::History;
@@ -27,7 +26,7 @@ use super::inventory::Directory;
 use super::late::{Basis, Logs};
 use super::risks::{Kind, Risks};
 use super::topics::Reconciler;
-use super::{Base, Position};
+use super::{Base, Position, cleanup};
 use crate::ErrorKind::{Damaged, Invalid, Mismatch};
 use crate::format::voters::voter;
 use crate::replay::Replay;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_controller::Permission;
 use quorate_metadata::Metadata;
-use quorate_server::Permission;
 use quorate_wire::message::DescribeBrokersResponse;
 
 use super::{Impact, QuorumLoss};
@@ -55,7 +55,6 @@ pub enum Decision {
 
 /// The result of [`examine`].
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Examination {
     /// The partitions that the stop would affect.
     pub impact: Impact,

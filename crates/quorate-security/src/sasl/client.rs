@@ -77,7 +77,6 @@ impl ClientSasl {
     }
 
     /// The [warnings](Self::warnings) with their impact.
-    #[doc(hidden)]
     pub fn findings(&self) -> &[Finding] {
         &self.findings
     }

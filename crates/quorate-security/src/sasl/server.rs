@@ -81,7 +81,6 @@ impl ServerSasl {
     }
 
     /// The [warnings](Self::warnings) with their impact.
-    #[doc(hidden)]
     pub fn findings(&self) -> &[Finding] {
         &self.findings
     }

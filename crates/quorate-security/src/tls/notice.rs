@@ -81,7 +81,6 @@ pub struct Expiry {
 
 impl Expiry {
     /// Returns the time until a certificate expires that a node needs, if its renewal is overdue.
-    #[doc(hidden)]
     pub fn most_urgent(expiries: &[Expiry], now: SystemTime) -> Option<Duration> {
         let own = expiries.iter().filter(|expiry| !expiry.trusted);
         // A trust store can keep old or unused authorities, so only its last one is surely needed.

@@ -89,9 +89,3 @@ impl ClientConfig {
 pub fn load_connector(file: &Path) -> Result<Connector, Error> {
     ClientConfig::read(file)?.connector()
 }
-
-/// Returns the environment variables that this process lacks for the Kerberos settings in a file
-/// for [`load_connector`]. See [`Config::kerberos_environment`](crate::Config::kerberos_environment).
-pub fn client_kerberos_environment(file: &Path) -> Vec<(&'static str, String)> {
-    ClientConfig::read(file).map(|config| config.kerberos_environment()).unwrap_or_default()
-}

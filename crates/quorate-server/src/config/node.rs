@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_core::DirectoryId;
 use quorate_network::{Limits, ListenerConfig};
-use quorate_node::{NodeConfig, Retention, SnapshotTriggers};
+use quorate_node::raw::{NodeConfig, Retention, SnapshotTriggers};
 use quorate_storage::{Options, RollLimits};
 
 use crate::{Config, Error, uuid};

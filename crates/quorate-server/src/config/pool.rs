@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_node::{PolicySetting, VoterPolicy};
+use quorate_node::raw::{PolicySetting, VoterPolicy};
 
 use super::properties::{Properties, trim};
 use super::quorum::{BOOTSTRAP, VOTERS, nodes};
@@ -19,7 +19,6 @@ pub(super) const KEYS: [&str; 5] = [POOL, COUNT, DELAY, ZONES, LEADER_ZONE];
 
 impl Config {
     /// Returns the addresses of the pool's members, except these voters.
-    #[doc(hidden)]
     pub fn spare_endpoints(&self, voters: &[NodeId]) -> Vec<quorate_core::Endpoint> {
         let members = self.voter_policy.iter().flat_map(VoterPolicy::members);
         members.filter(|(id, _)| !voters.contains(id)).map(|(_, address)| address.clone()).collect()

@@ -18,7 +18,6 @@ const PLACEHOLDERS: [(&str, &str); 3] = [
 impl Config {
     /// Like [`Config::load_with_overrides`], but for a node that is only a broker, just the id, the
     /// roles and the directories are real. Its other keys may need the environment of its service.
-    #[doc(hidden)]
     pub fn load_for_recovery(file: &Path, overrides: &[(&str, &str)]) -> Result<Config, Error> {
         let step = "pass the path of the node's properties file";
         let mut properties = Properties::read_unresolved(file, overrides, step)?;

@@ -56,8 +56,10 @@ impl Config {
         let listeners = PER_LISTENER.into_iter().flat_map(|key| [key, default(key)]);
         settings.schema = hash(schema.chain(listeners).chain([REVISION]));
         for (key, value) in changed {
-            let mut setting = DescribedSetting::default();
-            setting.fingerprint = hash([cluster_id, key, &value]);
+            let mut setting = DescribedSetting {
+                fingerprint: hash([cluster_id, key, &value]),
+                ..Default::default()
+            };
             let is_plain = value.parse::<i64>().is_ok() || value.parse::<bool>().is_ok();
             if is_secret_key(key) {
                 // Enough to notice a mistake, and too little to confirm a guess.

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use quorate_admin::Finding;
 use quorate_controller::Statistics;
-use quorate_node::NodeStatistics;
-use quorate_node::readiness::{NotReady, Readiness, apply_is_stuck};
+use quorate_node::app::NotReady;
+use quorate_node::raw::{NodeStatistics, Readiness, apply_is_stuck};
 
 /// The Raft thread never blocks for long, except to recover a damaged directory.
 const RAFT_STUCK_AFTER: Duration = Duration::from_secs(60);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_admin::assess;
 use quorate_controller::Statistics;
-use quorate_node::{Handle, NodeStatistics};
+use quorate_node::raw::{Handle, NodeStatistics};
 use tokio::sync::watch;
 use tokio::time::timeout;
 

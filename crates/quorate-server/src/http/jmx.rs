@@ -8,7 +8,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use quorate_node::NodeStatistics;
+use quorate_node::raw::NodeStatistics;
 
 use super::metrics::mbean::{self, Measure, Reading, Value};
 use super::sample::Sample;

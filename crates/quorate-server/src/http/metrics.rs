@@ -15,7 +15,7 @@ use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
-use quorate_node::Histogram;
+use quorate_node::raw::Histogram;
 
 pub(super) use self::history::History;
 use self::mbean::MBean;
@@ -166,7 +166,7 @@ mod tests {
     use quorate_controller::Overview;
     use quorate_core::message::QuorumDescription;
     use quorate_core::{Epoch, NodeId};
-    use quorate_node::NodeStatistics;
+    use quorate_node::raw::NodeStatistics;
 
     use super::*;
 

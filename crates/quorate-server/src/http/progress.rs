@@ -87,7 +87,7 @@ pub(super) async fn follow(
         let describe = async {
             let mut connection = match reused {
                 Some((_, connection)) => connection,
-                None => Connection::open_with(&connector, &endpoint, REQUEST_TIMEOUT).await?,
+                None => Connection::open(&connector, &endpoint, REQUEST_TIMEOUT).await?,
             };
             let mut found = connection.describe_quorum().await?.as_ref().map(remote);
             match connection.describe_replica().await {

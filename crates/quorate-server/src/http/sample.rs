@@ -9,7 +9,7 @@ use quorate_admin::{Assessment, ClusterReport, Endpoint, Finding, Voters, assess
 use quorate_controller::Overview;
 use quorate_core::ListenerName;
 use quorate_network::{Connector, ListenerSecurity};
-use quorate_node::{Handle, NodeStatistics};
+use quorate_node::raw::{Handle, NodeStatistics};
 use quorate_security::tls::RevocationReport;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};

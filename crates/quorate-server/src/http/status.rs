@@ -3,7 +3,7 @@
 use quorate_admin::{Finding, Severity};
 use quorate_controller::{BrokerOverview, Overview};
 use quorate_core::Endpoint;
-use quorate_node::{Election, NodeStatistics};
+use quorate_node::raw::{Election, NodeStatistics};
 use quorate_wire::message::{DescribedPlan, DescribedPool};
 use serde_json::{Map, Value, json};
 

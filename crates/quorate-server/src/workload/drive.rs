@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{Epoch, NodeId};
-use quorate_node::{Handle, LeaderToken, NotAppended, Outcome, Pending};
+use quorate_node::raw::{Handle, LeaderToken, NotAppended, Outcome, Pending};
 use tokio::sync::mpsc::Sender;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
@@ -17,8 +17,7 @@ use tracing::{error, info};
 use super::measure::{self, Mark, RealClock, Report};
 use super::outcomes::{Line, Outcomes};
 use super::{Measure, RecordId, Records, Workload};
-use crate::Error;
-use crate::uuid;
+use crate::{Error, uuid};
 
 /// The grace period for writing the last outcomes after the node has stopped.
 const GRACE_PERIOD: Duration = Duration::from_secs(2);

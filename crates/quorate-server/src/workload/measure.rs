@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hdrhistogram::Histogram;
-use quorate_node::{NotAppended, Outcome};
+use quorate_node::raw::{NotAppended, Outcome};
 use serde::Serialize;
 
 use super::{Measure, Workload};

@@ -228,7 +228,7 @@ impl<A: App> AppClients<A> {
         node.writer.expire(instant(now));
         node.call.take_if(|(_, timeout)| *timeout <= now);
         if let (None, Some((epoch, to))) = (node.call, node.leader)
-            && let Some(request) = node.writer.next_request(epoch)
+            && let Some((_, request)) = node.writer.next_request(epoch, 0)
         {
             node.call = Some((id, now + REQUEST_TIMEOUT));
             let frame = encode_request(0, 0, "", &request).expect("a small request").concat();
@@ -247,7 +247,7 @@ impl<A: App> AppClients<A> {
                 for node in self.nodes.values_mut() {
                     if node.call.take_if(|(call, _)| *call == id).is_some() {
                         let response = decode_answer(ApiKey::Envelope, 0, frame.clone());
-                        node.writer.on_response(&response.expect("a valid response"));
+                        node.writer.on_response(0, &response.expect("a valid response"));
                     }
                 }
             }

@@ -149,10 +149,9 @@ fn decode_describe_brokers(frame: Bytes) -> Result<Response, String> {
     let ExtensionResponse::DescribeBrokers(result) = response else {
         unreachable!("a response has the API of its request");
     };
-    let view = result.unwrap_or_else(|error| {
-        let mut empty = wire::DescribeBrokersResponse::default();
-        empty.error_code = error.0;
-        empty
+    let view = result.unwrap_or_else(|error| wire::DescribeBrokersResponse {
+        error_code: error.0,
+        ..Default::default()
     });
     Ok(Response::DescribeBrokers(Box::new(view)))
 }

@@ -16,7 +16,6 @@ pub const SCENARIO: Scenario = Scenario {
 };
 
 /// Like [`SCENARIO`], for [`Controllers::with_early_fencing`](super::Controllers).
-#[doc(hidden)]
 pub const FENCING: Scenario = Scenario {
     name: "fencing",
     about: "the same, with true and false evidence that brokers have failed, and with demotions",
@@ -28,7 +27,6 @@ pub const FENCING: Scenario = Scenario {
 };
 
 /// Like [`SCENARIO`], with stored plans and healing.
-#[doc(hidden)]
 pub const MOVES: Scenario = Scenario {
     name: "moves",
     about: "the same, with plans of partition moves, clients that interfere with them, and healing",
@@ -36,7 +34,6 @@ pub const MOVES: Scenario = Scenario {
 };
 
 /// Like [`SCENARIO`], with the failover from impaired brokers.
-#[doc(hidden)]
 pub const IMPAIRED: Scenario = Scenario {
     name: "impaired",
     about: "the same, with hung disks and isolated leaders, and the fencing of stalled brokers",
@@ -45,7 +42,6 @@ pub const IMPAIRED: Scenario = Scenario {
 };
 
 /// Like [`MOVES`], with sizes. Without a quorum nothing can be reverted, so the controllers are calm.
-#[doc(hidden)]
 pub const DISKS: Scenario = Scenario {
     name: "disks",
     about: "plans and healing with sizes, write rates, and directories that fill or fail",

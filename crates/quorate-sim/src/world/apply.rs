@@ -127,7 +127,6 @@ impl<W: Workload> World<'_, W> {
                 self.note(node, || format!("its state machine is asked for a snapshot at {at}"));
                 self.send_to_driver(node, Inbound::Taken(taken));
             }
-            _ => {}
         }
     }
 }

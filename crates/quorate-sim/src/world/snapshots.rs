@@ -186,10 +186,10 @@ impl<W: Workload> World<'_, W> {
             }
         };
         let mut machine = self.workload.machine(node_id(node));
-        let what = match load_snapshot(&process.store.snapshots(), id, &mut machine) {
-            Ok(true) if self.workload.digest(&machine) == due => return,
-            Ok(true) => "it has not what was applied".to_owned(),
-            Ok(false) => "it is not there".to_owned(),
+        let what = match load_snapshot(&process.store.snapshots(), id, &mut machine, || ()) {
+            Ok(Some(_)) if self.workload.digest(&machine) == due => return,
+            Ok(Some(_)) => "it has not what was applied".to_owned(),
+            Ok(None) => "it is not there".to_owned(),
             Err(error) => error.to_string(),
         };
         self.fail("snapshots", format!("snapshot {id} of n{}: {what}", node + 1));

@@ -90,7 +90,8 @@ fn a_failed_write_of_the_offset_closes_the_store() {
     run(&mut store, 1, [election(1)].into_iter().chain(appends(&log()))).unwrap();
     std::fs::create_dir(dir.path().join(LOG_DIR).join(FILE_NAME)).unwrap();
     let (events, received) = std::sync::mpsc::channel();
-    let (submitter, _) = crate::start(store, move |event| events.send(event).unwrap()).unwrap();
+    let (submitter, _) =
+        crate::start(store, move |event| events.send(event).unwrap(), |_| ()).unwrap();
     submitter.store_committed(Committed { offset: Offset(3), is_exact: false });
     let event = received.recv_timeout(std::time::Duration::from_secs(60)).unwrap();
     assert!(matches!(event, StoreEvent::Failed(error) if error.to_string().contains(FILE_NAME)));

@@ -84,7 +84,8 @@ fn no_later_epoch_is_stored_without_it() {
     let blocked = dir.path().join(LOG_DIR).join(FILE_NAME);
     std::fs::create_dir(&blocked).unwrap();
     let (events, received) = std::sync::mpsc::channel();
-    let (submitter, _) = crate::start(store, move |event| events.send(event).unwrap()).unwrap();
+    let (submitter, _) =
+        crate::start(store, move |event| events.send(event).unwrap(), |_| ()).unwrap();
     submitter.submit(vec![(WriteId(1), election(1))]);
     submitter.store_contradiction(Some(contradiction()));
     submitter.submit(vec![(WriteId(2), election(6))]);

@@ -233,6 +233,32 @@ fn directories_of_db4b96c_open_whole() {
 }
 
 #[test]
+fn a_voter_of_each_other_release_opens_whole() {
+    for (commit, snapshot, end) in
+        [("4ab4841", 63, 66), ("4a9a00e3", 67, 80), ("d33b4485", 67, 80), ("1029f77a", 67, 90)]
+    {
+        let dir = golden::copy_of(&format!("../{commit}"), "data");
+        let before = batches(&RealFs, dir.path());
+        assert_eq!(verify(&RealFs, dir.path(), &mut |_| ()).unwrap().damage, [], "{commit}");
+        let opened = golden::open(dir.path()).unwrap();
+        assert_eq!(opened.store.repair(), None, "{commit}");
+        assert_eq!(opened.snapshots.last().unwrap().id, id(snapshot, 1), "{commit}");
+        assert_eq!(opened.log_end, Offset(end), "{commit}");
+        assert_eq!(opened.election.unwrap().epoch, Epoch(2), "{commit}");
+        assert_eq!(batches(&RealFs, dir.path()), before, "{commit}");
+    }
+}
+
+#[test]
+fn the_contradiction_that_1029f77a_stored_still_holds() {
+    let dir = golden::copy_of("../1029f77a", "contradicted");
+    let opened = golden::open(dir.path()).unwrap();
+    let stored = opened.store.reader().contradiction_at_open().unwrap();
+    assert_eq!((stored.id, stored.leader, stored.log_end), (0xf181_d46a, NodeId(2), id(14, 1)));
+    assert_eq!(opened.log_end, Offset(14));
+}
+
+#[test]
 fn the_synced_position_of_db4b96c_reveals_a_lost_batch() {
     let dir = written_by_db4b96c("controller");
     let mut log = batches(&RealFs, dir.path());

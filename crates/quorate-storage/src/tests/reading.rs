@@ -152,7 +152,7 @@ fn the_thread_reports_what_is_durable_in_order() {
     let dir = formatted_on_disk();
     let store = open(&RealFs, dir.path()).unwrap().store;
     let (events, reports) = mpsc::channel();
-    let (submitter, reader) = start(store, move |event| drop(events.send(event))).unwrap();
+    let (submitter, reader) = start(store, move |event| drop(events.send(event)), |_| ()).unwrap();
     submitter.submit(vec![(WriteId(1), election(1)), (WriteId(2), append(opening(0, 1)))]);
     for n in 1..200 {
         submitter.submit(vec![(WriteId(2 + n), append(data(i64::try_from(n).unwrap(), 1, 1, 20)))]);
@@ -187,7 +187,7 @@ fn the_thread_reports_a_failure_once_and_does_nothing_more() {
     let (fs, store) = new_store();
     let (events, reports) = mpsc::channel();
     fs.fail_at(0, Fault::Once(std::io::ErrorKind::StorageFull));
-    let (submitter, _) = start(store, move |event| drop(events.send(event))).unwrap();
+    let (submitter, _) = start(store, move |event| drop(events.send(event)), |_| ()).unwrap();
     submitter.submit(vec![(WriteId(1), election(1)), (WriteId(2), append(opening(0, 1)))]);
     let StoreEvent::Failed(error) = reports.recv_timeout(WAIT).unwrap() else {
         panic!("not durable")

@@ -333,7 +333,7 @@ fn a_repair_ends_only_after_the_writes_before_it() {
         let (entered, has_entered) = std::sync::mpsc::channel();
         let (release, gate) = std::sync::mpsc::channel::<()>();
         let on_event = move |_| _ = (entered.send(()), gate.recv());
-        let (submitter, _) = crate::start(opened.store, on_event).unwrap();
+        let (submitter, _) = crate::start(opened.store, on_event, |_| ()).unwrap();
         submitter.submit(vec![(WriteId(1), election(1))]);
         has_entered.recv().unwrap();
         submitter.submit(vec![(WriteId(2), append(opening(0, 1)))]);

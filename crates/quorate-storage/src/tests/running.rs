@@ -111,7 +111,7 @@ fn a_deleted_file_closes_the_store() {
 fn an_idle_store_notices_a_segment_replaced_by_its_copy() {
     let (dir, store) = real_store();
     let (sender, events) = mpsc::channel();
-    let _running = crate::start(store, move |event| drop(sender.send(event))).unwrap();
+    let _running = crate::start(store, move |event| drop(sender.send(event)), |_| ()).unwrap();
     let segment = dir.path().join(LOG_DIR).join(FIRST_SEGMENT);
     fs::copy(&segment, dir.path().join("copy")).unwrap();
     fs::rename(dir.path().join("copy"), segment).unwrap();
@@ -135,7 +135,7 @@ fn a_directory_replaced_by_an_older_copy_is_under_repair_at_the_next_start() {
         fs::rename(dir.path(), aside.path().join("original")).unwrap();
         fs::rename(copy, dir.path()).unwrap();
         // The stop comes before the first periodic check.
-        let (submitter, _) = crate::start(store, |_| ()).unwrap();
+        let (submitter, _) = crate::start(store, |_| (), |_| ()).unwrap();
         assert!(submitter.close().unwrap_err().to_string().contains("replaced"));
         let store = open(&RealFs, dir.path()).unwrap().store;
         assert_eq!(store.repair().map(|repair| repair.is_vote_unknown), is_vote_unknown);
@@ -175,7 +175,7 @@ fn periodic_maintenance_makes_the_synced_position_survive_a_power_cut() {
 #[test]
 fn a_store_that_is_never_idle_still_writes_the_epoch_checkpoint_and_indexes() {
     let (fs, store) = with_log(1, &[opening(0, 1)]);
-    let (submitter, _) = crate::start(store, |_| ()).unwrap();
+    let (submitter, _) = crate::start(store, |_| (), |_| ()).unwrap();
     let is_written = |name| fs.content(&log_file(name)).is_some_and(|content| !content.is_empty());
     let started = Instant::now();
     for base in 1u32.. {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use quorate_admin::BlockingConnection;
+use quorate_admin::{BlockingConnection, Connector};
 
 use super::ProcessCluster;
 use crate::kafka::Release;
@@ -42,7 +42,9 @@ impl ProcessCluster {
         let endpoint = self.node(id)?.address();
         wait_for(&format!("broker {id} to serve clients"), TIMEOUT, || {
             self.check()?;
-            Ok(BlockingConnection::open(&endpoint, Duration::from_secs(2)).ok().map(drop))
+            Ok(BlockingConnection::open(&Connector::plaintext(), &endpoint, Duration::from_secs(2))
+                .ok()
+                .map(drop))
         })
     }
 

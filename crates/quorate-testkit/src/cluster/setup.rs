@@ -173,7 +173,6 @@ impl ProcessCluster {
 
     /// Replaces a stopped node's disk with one that has a new directory id and lists only itself,
     /// as a start script with `--standalone` does.
-    #[doc(hidden)]
     pub fn lose_disk_to_standalone(&mut self, id: i32) -> Result<()> {
         self.node(id)?.check_stopped()?;
         self.initial_voters = BTreeMap::from([(id, random_uuid()?)]);

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{Epoch, Offset, OffsetAndEpoch};
-use quorate_node::{CommittedBatch, Leadership, SnapshotReader, SnapshotRecords, StateMachine};
+use quorate_node::raw::{
+    CommittedBatch, Leadership, SnapshotReader, SnapshotRecords, StateMachine,
+};
 
 use super::until;
 use crate::TIMEOUT;
@@ -28,7 +30,6 @@ struct State {
 
 /// An entry in the history of a [`Recorder`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Event {
     /// The records with which the directory was formatted.
     Bootstrap(Vec<Bytes>),
@@ -44,7 +45,6 @@ pub enum Event {
 
 /// The content of a [`Recorder`]'s snapshots.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub enum Snapshots {
     /// There are no snapshots, and loading one panics.
     #[default]
@@ -59,7 +59,6 @@ pub enum Snapshots {
 
 /// A point at which a test can intervene.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Step {
     /// Before a batch is applied.
     Apply,
@@ -71,7 +70,6 @@ pub enum Step {
 
 /// The behavior of a [`Recorder`] at a [`Step`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Behavior {
     /// Continues at once.
     #[default]

@@ -11,7 +11,6 @@ use crate::{Node, ProcessCluster, TIMEOUT, wait_for};
 
 /// The size of the common part of some logs.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Compared {
     /// The size in one log.
     pub bytes: usize,

@@ -15,7 +15,6 @@ const NEXT_UPDATE: &[u8] = b"\x17\x0d491231000000Z";
 
 /// The kind of an [`Authority::special_list`].
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum ListKind {
     /// A complete list with this many further entries, of 49 bytes each.
     Padded(u32),
@@ -27,7 +26,6 @@ pub enum ListKind {
 
 impl Authority {
     /// Issues a list in DER that is valid until 2049.
-    #[doc(hidden)]
     pub fn special_list(&self, revoked: &[&Identity], kind: ListKind) -> Result<Vec<u8>> {
         let entry = |serial: &[u8]| value(0x30, &[&value(2, &[serial]), THIS_UPDATE, REASON]);
         let critical = |id, content: &[u8]| {

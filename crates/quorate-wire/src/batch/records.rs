@@ -95,7 +95,6 @@ impl<'a> Records<'a> {
     }
 
     /// Like [`Iterator::next`], but faster, for only the offset and the value. Null counts as empty.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn next_value(&mut self) -> Option<Result<(i64, &'a [u8]), BatchError>> {
         if let Some(plain) = self.next_plain() {

@@ -41,7 +41,7 @@ impl UnknownTags {
         self.count() == 0
     }
 
-    #[doc(hidden)]
+    /// Reads one unknown field of this size.
     pub fn read(&mut self, tag: u32, size: usize, reader: &mut Reader) -> Result<(), DecodeError> {
         reader.charge(size_of::<(u32, Bytes)>())?;
         let data = reader.take(size)?;
@@ -50,7 +50,6 @@ impl UnknownTags {
     }
 
     /// Puts in order what was read in any.
-    #[doc(hidden)]
     #[inline]
     pub fn sort(&mut self) {
         if let Some(tags) = &mut self.0 {
@@ -58,7 +57,7 @@ impl UnknownTags {
         }
     }
 
-    #[doc(hidden)]
+    /// Returns the encoded size of the fields, none of which may have a `known` tag.
     #[inline]
     pub fn wire_len(&self, ctx: Ctx, known: &[u32]) -> Result<usize, EncodeError> {
         let mut len = 0;

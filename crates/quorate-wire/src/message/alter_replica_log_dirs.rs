@@ -4,10 +4,8 @@ use super::DescribableLogDirTopic;
 use crate::codec::{UnknownTags, Wire};
 
 /// Moves replicas to other log directories, or chooses the directories of future ones.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 34, versions = 2..=2, flexible = 2..)]
-#[non_exhaustive]
 pub struct AlterReplicaLogDirsRequest {
     /// The target directories.
     pub dirs: Vec<AlterReplicaLogDir>,
@@ -17,9 +15,7 @@ pub struct AlterReplicaLogDirsRequest {
 }
 
 /// One target directory.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Wire)]
-#[non_exhaustive]
 pub struct AlterReplicaLogDir {
     /// The absolute path.
     pub path: String,
@@ -31,10 +27,8 @@ pub struct AlterReplicaLogDir {
 }
 
 /// The result for each replica.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 34, versions = 2..=2, flexible = 2..)]
-#[non_exhaustive]
 pub struct AlterReplicaLogDirsResponse {
     /// The delay that a quota has caused.
     pub throttle_time_ms: i32,
@@ -46,9 +40,7 @@ pub struct AlterReplicaLogDirsResponse {
 }
 
 /// The results for one topic.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Wire)]
-#[non_exhaustive]
 pub struct AlterReplicaLogDirTopicResult {
     /// The topic name.
     pub topic_name: String,

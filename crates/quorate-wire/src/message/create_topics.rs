@@ -129,17 +129,17 @@ pub struct CreatableTopicConfigs {
 
 /// A [`CreateTopicsResponse`] whose topics can share their configs. Copying and encoding the
 /// configs for each topic would take longer than creating it.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 19, versions = 2..=7, flexible = 5..)]
+#[allow(missing_docs)] // The fields are those of the ordinary response.
 pub struct SharedCreateTopicsResponse {
     pub throttle_time_ms: i32,
     pub topics: Vec<SharedTopicResult>,
 }
 
 /// A [`CreatableTopicResult`] with pre-encoded configs.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Wire)]
+#[allow(missing_docs)] // The fields are those of the ordinary response.
 pub struct SharedTopicResult {
     pub name: String,
     #[wire(since = 7, ignorable)]

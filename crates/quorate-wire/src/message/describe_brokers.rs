@@ -3,13 +3,11 @@
 use crate::codec::{UnknownTags, Wire};
 
 /// The dynamic config of one broker that is `true` while the broker is demoted.
-#[doc(hidden)]
 pub const DEMOTED_CONFIG: &str = "quorate.demoted";
 
 /// Requests the state of the registered brokers.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 31007, versions = 0..=0, flexible = 0..)]
-#[non_exhaustive]
 pub struct DescribeBrokersRequest {
     /// The only broker to describe, or -1 for all.
     #[wire(default = -1)]
@@ -22,7 +20,6 @@ pub struct DescribeBrokersRequest {
 /// The brokers. It is sent once the changes that it reflects are committed.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 #[wire(key = 31007, versions = 0..=0, flexible = 0..)]
-#[non_exhaustive]
 pub struct DescribeBrokersResponse {
     /// The error code, or 0 on success.
     pub error_code: i16,
@@ -37,7 +34,6 @@ pub struct DescribeBrokersResponse {
     /// Up to 10,000 brokers, by ascending id. Retired brokers are the first to be left out.
     pub brokers: Vec<DescribedBroker>,
     /// Absent if one broker was requested, and in older releases.
-    #[doc(hidden)]
     #[wire(tag = 0)]
     pub health: Option<ClusterHealth>,
     /// Unknown tagged fields.
@@ -47,7 +43,6 @@ pub struct DescribeBrokersResponse {
 
 /// A registered broker.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-#[non_exhaustive]
 pub struct DescribedBroker {
     /// The broker id.
     pub broker_id: i32,
@@ -67,28 +62,22 @@ pub struct DescribedBroker {
     pub early_fencing: Option<DescribedFencing>,
     /// A partition, as `TOPIC-INDEX`, that would be below its minimum ISR without this broker, or
     /// empty. It is set for one broker whose early fencing that partition prevents.
-    #[doc(hidden)]
     #[wire(tag = 0)]
     pub needed_by: String,
     /// The partitions that would be offline or below their minimum ISR without this broker. Absent
     /// up to 0.1.2.
-    #[doc(hidden)]
     #[wire(tag = 1)]
     pub critical: Option<PartitionCount>,
     /// Whether it is marked to get no new replicas.
-    #[doc(hidden)]
     #[wire(tag = 2)]
     pub is_draining: bool,
     /// The number of its replicas, or -1 if that is not known.
-    #[doc(hidden)]
     #[wire(tag = 3, default = -1)]
     pub replicas: i32,
     /// Its `broker.rack`, or empty. Absent up to 0.1.3.
-    #[doc(hidden)]
     #[wire(tag = 4)]
     pub rack: String,
     /// The name of its condition, such as `fit` or `stalled`. Absent up to 0.1.4.
-    #[doc(hidden)]
     #[wire(tag = 5)]
     pub condition: String,
     /// Unknown tagged fields.
@@ -98,7 +87,6 @@ pub struct DescribedBroker {
 
 /// A number of partitions, with examples.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-#[non_exhaustive]
 pub struct PartitionCount {
     /// The number of partitions.
     pub count: i32,
@@ -111,7 +99,6 @@ pub struct PartitionCount {
 
 /// The fencing of a broker before its session had expired.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-#[non_exhaustive]
 pub struct DescribedFencing {
     /// The stable name of the evidence: `refused`, `disconnected`, `silent` or `stalled`.
     pub evidence: String,
@@ -127,9 +114,7 @@ pub struct DescribedFencing {
 }
 
 /// A controller's report of broker and topic faults. Every list is bounded.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-#[non_exhaustive]
 pub struct ClusterHealth {
     /// The number of partitions.
     pub partitions: i32,
@@ -186,9 +171,7 @@ pub struct ClusterHealth {
 }
 
 /// The latest of a node's requests that a controller has refused for one reason.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-#[non_exhaustive]
 pub struct DescribedRejection {
     /// The id that the sender claims, or -1 for a failed login.
     pub node_id: i32,

@@ -3,10 +3,8 @@
 use crate::codec::{UnknownTags, Wire};
 
 /// Requests the sizes of replicas and volumes.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 #[wire(key = 35, versions = 4..=5, flexible = 2..)]
-#[non_exhaustive]
 pub struct DescribeLogDirsRequest {
     /// The partitions to describe, or null for all.
     pub topics: Option<Vec<DescribableLogDirTopic>>,
@@ -16,9 +14,7 @@ pub struct DescribeLogDirsRequest {
 }
 
 /// Partitions of one topic.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-#[non_exhaustive]
 pub struct DescribableLogDirTopic {
     /// The topic name.
     pub topic: String,
@@ -30,10 +26,8 @@ pub struct DescribableLogDirTopic {
 }
 
 /// A broker's log directories.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 #[wire(key = 35, versions = 4..=5, flexible = 2..)]
-#[non_exhaustive]
 pub struct DescribeLogDirsResponse {
     /// The delay that a quota has caused.
     pub throttle_time_ms: i32,
@@ -47,9 +41,7 @@ pub struct DescribeLogDirsResponse {
 }
 
 /// One log directory.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-#[non_exhaustive]
 pub struct DescribeLogDirsResult {
     /// The error code, or 0 on success.
     pub error_code: i16,
@@ -70,9 +62,7 @@ pub struct DescribeLogDirsResult {
 }
 
 /// The replicas of one topic.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-#[non_exhaustive]
 pub struct DescribeLogDirsTopic {
     /// The topic name.
     pub name: String,
@@ -84,9 +74,7 @@ pub struct DescribeLogDirsTopic {
 }
 
 /// One replica.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-#[non_exhaustive]
 pub struct DescribeLogDirsPartition {
     /// The partition index.
     pub partition_index: i32,

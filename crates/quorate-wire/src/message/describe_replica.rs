@@ -115,7 +115,6 @@ impl DescribeReplicaResponse {
 /// A node's alarms and leader history: a tagged field of [`DescribeReplicaResponse`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(versions = 0..=0, flexible = 0..)]
-#[non_exhaustive]
 pub struct ReplicaDiagnostics {
     /// The active alarms.
     pub alarms: Vec<DescribedAlarm>,
@@ -125,24 +124,19 @@ pub struct ReplicaDiagnostics {
     #[wire(tag = 0)]
     pub links: Option<Vec<DescribedLink>>,
     /// The settings that all voters should share. Older releases do not report them.
-    #[doc(hidden)]
     #[wire(tag = 1)]
     pub settings: Option<SharedSettings>,
     /// The voter pool, if this node leads and has one.
-    #[doc(hidden)]
     #[wire(tag = 2)]
     pub pool: Option<super::DescribedPool>,
     /// Whether this process has found damage in its directory, even if that is repaired.
-    #[doc(hidden)]
     #[wire(tag = 3)]
     pub has_found_damage: bool,
     /// The free space of the node's disk in bytes, or -1 if it is not known. Absent up to 0.1.4.
-    #[doc(hidden)]
     #[wire(tag = 4, default = -1)]
     pub free_bytes: i64,
     /// The milliseconds until a certificate expires that is due for renewal, or -1 if none is due.
     /// It is 0 after the expiry. Absent up to 0.1.4.
-    #[doc(hidden)]
     #[wire(tag = 5, default = -1)]
     pub certificate_left_ms: i64,
     /// Unknown tagged fields.
@@ -156,9 +150,7 @@ impl ReplicaDiagnostics {
 }
 
 /// A node's settings that decide how it behaves as the leader, or in an election.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Wire)]
-#[non_exhaustive]
 pub struct SharedSettings {
     /// Identifies the keys and their defaults. Only lists with one schema are comparable.
     pub schema: i64,
@@ -173,9 +165,7 @@ pub struct SharedSettings {
 }
 
 /// A setting that does not have its default value.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Wire)]
-#[non_exhaustive]
 pub struct DescribedSetting {
     /// The configuration key.
     pub key: String,
@@ -190,7 +180,6 @@ pub struct DescribedSetting {
 
 /// A condition that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-#[non_exhaustive]
 pub struct DescribedAlarm {
     /// The stable name of its kind.
     pub code: String,
@@ -205,7 +194,6 @@ pub struct DescribedAlarm {
 
 /// The result of a node's latest attempt to reach a peer.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-#[non_exhaustive]
 pub struct DescribedLink {
     /// The peer. Bootstrap servers have negative ids.
     pub node_id: i32,
@@ -248,7 +236,6 @@ impl DescribedLink {
 
 /// An epoch and its leader.
 #[derive(Clone, Debug, PartialEq, Wire)]
-#[non_exhaustive]
 pub struct DescribedLeader {
     /// The epoch.
     pub epoch: i32,

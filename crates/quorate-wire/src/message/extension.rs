@@ -59,7 +59,6 @@ impl ExtensionApi {
 /// Requests an offset above every record that was committed before the request was sent.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 31003, versions = 0..=0, flexible = 0..)]
-#[non_exhaustive]
 pub struct ReadIndexRequest {
     /// The expected cluster id; null skips the check.
     pub cluster_id: Option<String>,
@@ -86,7 +85,6 @@ pub struct ReadIndexRequest {
 /// A read index, sent after a majority has confirmed the leader.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 31003, versions = 0..=0, flexible = 0..)]
-#[non_exhaustive]
 pub struct ReadIndexResponse {
     /// The error code, or 0 on success.
     pub error_code: i16,
@@ -104,7 +102,6 @@ pub struct ReadIndexResponse {
 /// Asks the leader to hand over to a voter.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 31004, versions = 0..=0, flexible = 0..)]
-#[non_exhaustive]
 pub struct TransferLeaderRequest {
     /// The expected cluster id; null skips the check.
     pub cluster_id: Option<String>,
@@ -120,7 +117,6 @@ pub struct TransferLeaderRequest {
 /// The result of a transfer, sent after the election.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 31004, versions = 0..=0, flexible = 0..)]
-#[non_exhaustive]
 pub struct TransferLeaderResponse {
     /// The error code, or 0 if the target leads.
     pub error_code: i16,
@@ -140,7 +136,6 @@ pub struct TransferLeaderResponse {
 /// Requests the checksum of the committed records in a range of offsets.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 31005, versions = 0..=0, flexible = 0..)]
-#[non_exhaustive]
 pub struct ChecksumLogRequest {
     /// The expected cluster id; null skips the check.
     pub cluster_id: Option<String>,
@@ -156,7 +151,6 @@ pub struct ChecksumLogRequest {
 /// The checksum of a prefix of the requested range.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 #[wire(key = 31005, versions = 0..=0, flexible = 0..)]
-#[non_exhaustive]
 pub struct ChecksumLogResponse {
     /// The error code, or 0 on success.
     pub error_code: i16,
@@ -176,7 +170,6 @@ pub struct ChecksumLogResponse {
 /// Asks a node to connect to each other voter at its recorded address.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 31006, versions = 0..=0, flexible = 0..)]
-#[non_exhaustive]
 pub struct ProbePeersRequest {
     /// The expected cluster id; null skips the check.
     pub cluster_id: Option<String>,
@@ -188,7 +181,6 @@ pub struct ProbePeersRequest {
 /// The results of the connection attempts.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 31006, versions = 0..=0, flexible = 0..)]
-#[non_exhaustive]
 pub struct ProbePeersResponse {
     /// The error code, or 0 on success.
     pub error_code: i16,
@@ -202,7 +194,6 @@ pub struct ProbePeersResponse {
 /// Asks a voter whether its state machine keeps up. A leader sends it when its own does not.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 31008, versions = 0..=0, flexible = 0..)]
-#[non_exhaustive]
 pub struct DescribeApplyRequest {
     /// The expected cluster id; null skips the check.
     pub cluster_id: Option<String>,
@@ -217,7 +208,6 @@ pub struct DescribeApplyRequest {
 /// The progress of a node's state machine.
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 #[wire(key = 31008, versions = 0..=0, flexible = 0..)]
-#[non_exhaustive]
 pub struct DescribeApplyResponse {
     /// The error code, or 0 on success.
     pub error_code: i16,

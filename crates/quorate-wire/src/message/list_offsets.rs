@@ -3,10 +3,8 @@
 use crate::codec::{UnknownTags, Wire};
 
 /// Requests offsets by timestamp.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 #[wire(key = 2, versions = 7..=7, flexible = 6..)]
-#[non_exhaustive]
 pub struct ListOffsetsRequest {
     /// -1 for a consumer. With -2, any replica responds, also beyond its high watermark.
     pub replica_id: i32,
@@ -20,9 +18,7 @@ pub struct ListOffsetsRequest {
 }
 
 /// The partitions of one topic.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-#[non_exhaustive]
 pub struct ListOffsetsTopic {
     /// The topic name.
     pub name: String,
@@ -34,9 +30,7 @@ pub struct ListOffsetsTopic {
 }
 
 /// One lookup.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-#[non_exhaustive]
 pub struct ListOffsetsPartition {
     /// The partition index.
     pub partition_index: i32,
@@ -50,10 +44,8 @@ pub struct ListOffsetsPartition {
 }
 
 /// The offsets.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
 #[wire(key = 2, versions = 7..=7, flexible = 6..)]
-#[non_exhaustive]
 pub struct ListOffsetsResponse {
     /// The delay that a quota has caused.
     pub throttle_time_ms: i32,
@@ -65,9 +57,7 @@ pub struct ListOffsetsResponse {
 }
 
 /// The results of one topic.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-#[non_exhaustive]
 pub struct ListOffsetsTopicResponse {
     /// The topic name.
     pub name: String,
@@ -79,9 +69,7 @@ pub struct ListOffsetsTopicResponse {
 }
 
 /// The result of one lookup.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-#[non_exhaustive]
 pub struct ListOffsetsPartitionResponse {
     /// The partition index.
     pub partition_index: i32,

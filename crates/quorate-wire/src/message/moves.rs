@@ -3,9 +3,7 @@
 use crate::codec::{UnknownTags, Wire};
 
 /// The stored plan, as the active controller executes it.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-#[non_exhaustive]
 pub struct DescribedPlan {
     /// `running`, `paused` or `cancelling`. Empty without a plan.
     pub state: String,
@@ -45,9 +43,7 @@ pub struct DescribedPlan {
 }
 
 /// A move in progress.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-#[non_exhaustive]
 pub struct DescribedMove {
     /// The topic name.
     pub topic: String,
@@ -69,9 +65,7 @@ pub struct DescribedMove {
 }
 
 /// The moves that wait for one kind of reason.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Wire)]
-#[non_exhaustive]
 pub struct DescribedWait {
     /// The stable name of the reason.
     pub reason: String,

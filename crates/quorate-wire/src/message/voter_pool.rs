@@ -3,9 +3,7 @@
 use crate::codec::{UnknownTags, Wire};
 
 /// The nodes among which a leader chooses the voters.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Wire)]
-#[non_exhaustive]
 pub struct DescribedPool {
     /// The intended number of voters.
     pub count: i32,
@@ -21,9 +19,7 @@ pub struct DescribedPool {
 }
 
 /// A voter or a spare.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Wire)]
-#[non_exhaustive]
 pub struct DescribedPoolMember {
     /// The node id.
     pub node_id: i32,

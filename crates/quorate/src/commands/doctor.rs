@@ -7,8 +7,8 @@ use quorate_admin::{
     Admin, Assessment, ClusterReport, Diagnosis, Finding, FindingKind, LogComparison, Verdict,
     assess, block_on,
 };
+use quorate_controller::{describe_metadata, outdated_configs};
 use quorate_offline::replay::quorum::Mirror;
-use quorate_server::{describe_metadata, outdated_configs};
 use serde_json::{Value, json};
 
 use super::broker;

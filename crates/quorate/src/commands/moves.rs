@@ -13,9 +13,9 @@ pub(crate) mod tasks;
 
 use std::io::Write;
 
+use quorate_controller::balance::{RATE, State, config_record};
 use quorate_metadata::BROKER_RESOURCE;
 use quorate_offline::clock::now_ms;
-use quorate_server::balance::{RATE, State, config_record};
 
 use self::cluster::Cluster;
 use crate::client::Controllers;

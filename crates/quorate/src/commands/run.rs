@@ -10,7 +10,7 @@ mod state_dump;
 
 use std::path::PathBuf;
 
-use quorate_node::StopReason;
+use quorate_node::raw::StopReason;
 use quorate_server::process::{BRIDGE_VARIABLE, bridge_jar};
 use quorate_server::{Config, Server, Workload};
 use tracing::{info, warn};

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead as _, BufReader};
 
-use quorate_admin::BlockingConnection;
+use quorate_admin::{BlockingConnection, Connector};
 use quorate_testkit::{End, Process, free_port};
 use quorate_wire::message::*;
 use serde_json::Value;
@@ -171,7 +171,7 @@ fn a_request_for_ten_thousand_topics_commits_and_keeps_its_lines_while_the_log_i
     let names: Vec<_> = (0..10_000).map(|n| format!("{n:x<249}")).collect();
     let connect = |cluster: &quorate_testkit::ProcessCluster| {
         let endpoint = quorate_admin::Endpoint::new("127.0.0.1", cluster.port(1).unwrap());
-        BlockingConnection::open(&endpoint, crate::support::TIMEOUT)
+        BlockingConnection::open(&Connector::plaintext(), &endpoint, crate::support::TIMEOUT)
     };
     for names in names.chunks(5000) {
         let topics = names.iter().map(|name| CreatableTopic {

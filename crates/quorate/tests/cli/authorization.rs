@@ -1,6 +1,6 @@
 //! The authorizer and the log levels of `quorate run`, over real connections.
 
-use quorate_admin::{BlockingConnection, Connection, Endpoint, block_on};
+use quorate_admin::{BlockingConnection, Connection, Connector, Endpoint, block_on};
 use quorate_core::message::ErrorCode;
 use quorate_core::message::code::{CLUSTER_AUTHORIZATION_FAILED, UNKNOWN_SERVER_ERROR};
 use quorate_core::{NodeId, Offset};
@@ -26,7 +26,12 @@ pub(crate) fn start(home: &mut Home) -> BlockingConnection {
 }
 
 pub(crate) fn connect(home: &Home) -> BlockingConnection {
-    BlockingConnection::open(&Endpoint::new("127.0.0.1", home.node.port()), TIMEOUT).unwrap()
+    BlockingConnection::open(
+        &Connector::plaintext(),
+        &Endpoint::new("127.0.0.1", home.node.port()),
+        TIMEOUT,
+    )
+    .unwrap()
 }
 
 /// Allows operations on the cluster. The first ACL ends the default of allowing everything.
@@ -70,7 +75,10 @@ pub(crate) fn is_extension_denied(home: &Home, api: ExtensionApi) -> bool {
     let request = requests.iter().find(|it| it.api() == api).expect("add the API to this test");
     let response = block_on(async {
         let endpoint = Endpoint::new("127.0.0.1", home.node.port());
-        Connection::open(&endpoint, TIMEOUT).await?.send_extension(request).await
+        Connection::open(&Connector::plaintext(), &endpoint, TIMEOUT)
+            .await?
+            .send_extension(request)
+            .await
     });
     response.unwrap() == ExtensionResponse::rejection(api, ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
 }

@@ -1,6 +1,6 @@
 //! Dynamic connection limits on a running controller.
 
-use quorate_admin::{BlockingConnection, Endpoint};
+use quorate_admin::{BlockingConnection, Connector, Endpoint};
 use quorate_wire::message::*;
 
 use crate::support::{Home, TIMEOUT, wait_until};
@@ -10,7 +10,13 @@ fn a_dynamic_limit_applies_until_it_is_deleted_and_an_invalid_one_is_ignored() {
     let mut home = Home::formatted("");
     home.start(&[]);
     home.wait_for("listening");
-    let open = || BlockingConnection::open(&Endpoint::new("127.0.0.1", home.node.port()), TIMEOUT);
+    let open = || {
+        BlockingConnection::open(
+            &Connector::plaintext(),
+            &Endpoint::new("127.0.0.1", home.node.port()),
+            TIMEOUT,
+        )
+    };
     let mut first = open().unwrap();
     let mut set = |value: Option<&str>| {
         let config = IncrementalAlterableConfig {

@@ -9,8 +9,8 @@ use quorate_network::sasl::NoCredentials;
 use quorate_node::app::{
     self, App, Backup, Builder, Context, Replicated, Result, Snapshot, SnapshotReader,
 };
+use quorate_node::raw::{Connector, ListenerName, ListenerSecurity, SecurityProtocol};
 use quorate_node::testing::Cluster;
-use quorate_node::{Connector, ListenerName, ListenerSecurity, SecurityProtocol, admin};
 use quorate_testkit::pki::Authority;
 use quorate_testkit::{contents, free_port};
 
@@ -146,6 +146,14 @@ async fn writes_reads_and_voter_changes_use_the_security_settings() {
     node.add_voter(id, cluster.address(id)).await.unwrap();
     assert_eq!(node.read(|last| last.0.clone()).await.unwrap(), "forwarded");
 
-    let endpoint = admin::Endpoint::new("127.0.0.1", node.local_addresses()[0].port());
-    assert!(admin::Connection::open(&endpoint, Duration::from_secs(60)).await.is_err());
+    let endpoint = quorate_admin::Endpoint::new("127.0.0.1", node.local_addresses()[0].port());
+    assert!(
+        quorate_admin::Connection::open(
+            &Connector::plaintext(),
+            &endpoint,
+            Duration::from_secs(60)
+        )
+        .await
+        .is_err()
+    );
 }

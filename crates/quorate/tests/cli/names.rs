@@ -9,7 +9,7 @@ use quorate_admin::existence::{self, Action, Mode};
 use quorate_admin::{Admin, Endpoint, Survey, VoterChange, block_on};
 use quorate_network::Settings;
 use quorate_network::sasl::NoCredentials;
-use quorate_node::{
+use quorate_node::raw::{
     CommittedBatch, Connector, Directory, Leadership, ListenerName, ListenerSecurity, Node,
     NodeConfig, NodeId, Options, RealFs, Resolver, SecurityProtocol, StateMachine,
 };

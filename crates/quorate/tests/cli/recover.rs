@@ -8,6 +8,7 @@ mod sources;
 use std::fs;
 use std::path::Path;
 
+use quorate_admin::Connector;
 use quorate_testkit::{End, NodeSpec, ProcessCluster};
 use serde_json::Value;
 
@@ -67,8 +68,12 @@ fn has_alice(cluster: &ProcessCluster, id: i32) -> bool {
 /// The nodes about which node `id` has a `retired-voter` alarm.
 fn retired(cluster: &ProcessCluster, id: i32) -> Vec<i32> {
     let endpoint = quorate_admin::Endpoint::new("127.0.0.1", cluster.port(id).unwrap());
-    let view = quorate_admin::BlockingConnection::open(&endpoint, crate::support::TIMEOUT)
-        .and_then(|mut connection| connection.describe_replica());
+    let view = quorate_admin::BlockingConnection::open(
+        &Connector::plaintext(),
+        &endpoint,
+        crate::support::TIMEOUT,
+    )
+    .and_then(|mut connection| connection.describe_replica());
     let alarms = view.ok().and_then(|view| view.diagnostics()).into_iter().flat_map(|it| it.alarms);
     alarms.filter(|alarm| alarm.code == "retired-voter").map(|alarm| alarm.node_id).collect()
 }

@@ -127,7 +127,7 @@ fn login(mechanism: &str, user: &str, password: &str, options: &str) -> Pairs {
 
 fn connect(endpoint: &Endpoint, client: &Pairs) -> quorate_admin::Result<BlockingConnection> {
     let connector = Connector::new(&Settings::new(client.iter().cloned())).unwrap();
-    BlockingConnection::open_with(&connector, endpoint, TIMEOUT)
+    BlockingConnection::open(&connector, endpoint, TIMEOUT)
 }
 
 #[test]

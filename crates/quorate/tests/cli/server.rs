@@ -4,7 +4,7 @@ use std::fs;
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
-use quorate_admin::{Admin, BlockingConnection, Endpoint, block_on};
+use quorate_admin::{Admin, BlockingConnection, Connector, Endpoint, block_on};
 use quorate_core::message::code::TOPIC_ALREADY_EXISTS;
 use quorate_rpc::create_snapshot::{SnapshotOutcome, SnapshotWish, answer_in, wish_out};
 use quorate_testkit::{End, Process};
@@ -97,7 +97,8 @@ fn topics_get_the_configured_defaults_and_survive_an_upgrade_and_a_failover() {
     };
     for node in cluster.controllers() {
         let mut connection =
-            BlockingConnection::open(&endpoint(&node.endpoint()), TIMEOUT).unwrap();
+            BlockingConnection::open(&Connector::plaintext(), &endpoint(&node.endpoint()), TIMEOUT)
+                .unwrap();
         wait_until("kraft.version 1 is finalized", || {
             let features = connection.send(&request).unwrap().finalized_features;
             features.iter().any(|f| f.name == "kraft.version" && f.max_version_level == 1)
@@ -131,7 +132,9 @@ fn connections_leave_file_descriptors_for_storage() {
     home.wait_for("requested=6000 limit=64 open_files=160");
     home.wait_for("this node is the active controller");
 
-    let mut connection = BlockingConnection::open(&endpoint(&home.endpoint()), TIMEOUT).unwrap();
+    let mut connection =
+        BlockingConnection::open(&Connector::plaintext(), &endpoint(&home.endpoint()), TIMEOUT)
+            .unwrap();
     let _idle: Vec<_> = (0..200).map(|_| TcpStream::connect(home.endpoint()).unwrap()).collect();
     home.wait_for("too many connections");
     let request = wish_out(&SnapshotWish { max_wait: TIMEOUT, awaited: None });

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use quorate_admin::BlockingConnection;
+use quorate_admin::{BlockingConnection, Connector};
 use quorate_core::Endpoint;
 use quorate_storage::LogBatch;
 use quorate_testkit::{
@@ -47,7 +47,8 @@ fn wait_for_three_voters(cluster: &mut ProcessCluster) {
 
 fn view(cluster: &ProcessCluster, id: i32) -> Option<DescribeReplicaResponse> {
     let endpoint = Endpoint::new("127.0.0.1", cluster.port(id).unwrap());
-    let mut connection = BlockingConnection::open(&endpoint, TIMEOUT).ok()?;
+    let mut connection =
+        BlockingConnection::open(&Connector::plaintext(), &endpoint, TIMEOUT).ok()?;
     connection.send(&DescribeReplicaRequest::default()).ok()
 }
 

@@ -326,8 +326,7 @@ impl Site {
 
     pub(super) fn is_serving(&self, id: i32) -> Result<bool> {
         let (endpoint, timeout) = (Endpoint::new(&host(id)?, RAFT_PORT), Duration::from_secs(5));
-        Ok(BlockingConnection::open_with(self.cluster.admin().connector(), &endpoint, timeout)
-            .is_ok())
+        Ok(BlockingConnection::open(self.cluster.admin().connector(), &endpoint, timeout).is_ok())
     }
 
     pub(super) fn wait_for_full_isrs(&mut self) -> Result<()> {

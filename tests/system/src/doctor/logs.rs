@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use quorate_admin::{BlockingConnection, Endpoint, block_on, create_snapshot};
+use quorate_admin::{BlockingConnection, Connector, Endpoint, block_on, create_snapshot};
 use quorate_testkit::{End, NO_SNAPSHOTS, NodeSpec, ProcessCluster, TIMEOUT, wait_for};
 use quorate_wire::batch;
 use quorate_wire::crc::crc32c;
@@ -75,12 +75,21 @@ pub(super) fn differ(stage: &Stage) -> Result<()> {
     // The third snapshot lets retention delete up to the second. Comparing the last 1,500 records
     // takes two requests.
     for records in [50, 50, 1500] {
-        snapshot = block_on(create_snapshot(&first, TIMEOUT, interval, |_, _| {}))?.id.offset.0;
+        snapshot = block_on(create_snapshot(
+            &Connector::plaintext(),
+            &first,
+            TIMEOUT,
+            interval,
+            |_, _| {},
+        ))?
+        .id
+        .offset
+        .0;
         wait_for_offset(&mut cluster, snapshot + records)?;
     }
     wait_for("node 1 to delete segments", TIMEOUT, || {
-        let view =
-            BlockingConnection::open(&first, TIMEOUT).and_then(|mut it| it.describe_replica());
+        let view = BlockingConnection::open(&Connector::plaintext(), &first, TIMEOUT)
+            .and_then(|mut it| it.describe_replica());
         Ok(view.ok().map(|view| view.log_start_offset).filter(|start| *start > 200))
     })?;
     cluster.kill_all();

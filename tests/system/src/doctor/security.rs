@@ -134,7 +134,7 @@ pub(super) fn denied_fake_broker(stage: &Stage) -> Result<()> {
     let leader = Endpoint::new("127.0.0.1", cluster.port(3)?);
     let fetch = |connector: Connector, client_id: &str| {
         block_on(async {
-            let mut client = Client::connect_with(&connector, &leader, client_id, TIMEOUT).await?;
+            let mut client = Client::connect(&connector, &leader, client_id, TIMEOUT).await?;
             Ok(client.call(&FetchRequest::default()).await?.0.error_code)
         })
     };

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use quorate_admin::{BlockingConnection, Endpoint, block_on};
+use quorate_admin::{BlockingConnection, Connector, Endpoint, block_on};
 use quorate_testkit::{End, NodeSpec, Process, Release, TIMEOUT, run, wait_for};
 use serde_json::{Value, json};
 
@@ -241,7 +241,9 @@ impl Cluster for Site {
         let endpoint = Endpoint::new(&network::ip(id.try_into()?).to_string(), RAFT_PORT);
         wait_for(&format!("node {id} to respond"), TIMEOUT, || {
             self.cluster.process(id)?.check()?;
-            Ok(BlockingConnection::open(&endpoint, Duration::from_secs(2)).ok().map(drop))
+            Ok(BlockingConnection::open(&Connector::plaintext(), &endpoint, Duration::from_secs(2))
+                .ok()
+                .map(drop))
         })
     }
 }

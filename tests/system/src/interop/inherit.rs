@@ -8,10 +8,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use quorate_admin::{Endpoint, block_on, create_snapshot};
+use quorate_admin::{Connector, Endpoint, block_on, create_snapshot};
 use quorate_storage::{RealFs, checkpoint, meta_properties};
-use quorate_testkit::logs;
-use quorate_testkit::{End, NodeSpec, TIMEOUT};
+use quorate_testkit::{End, NodeSpec, TIMEOUT, logs};
 use quorate_wire::Uuid;
 use quorate_wire::metadata::MetadataRecord;
 
@@ -197,7 +196,13 @@ impl Run {
     fn snapshot(&mut self) -> Result<String> {
         self.cluster.end(JAVA, End::Kill)?;
         let endpoint = Endpoint::new("127.0.0.1", self.cluster.port(QUORATE)?);
-        block_on(create_snapshot(&endpoint, TIMEOUT, Duration::from_millis(50), |_, _| {}))?;
+        block_on(create_snapshot(
+            &Connector::plaintext(),
+            &endpoint,
+            TIMEOUT,
+            Duration::from_millis(50),
+            |_, _| {},
+        ))?;
         let log_dir = self.cluster.node(QUORATE)?.log_dir();
         let name =
             checkpoint::file_name(logs::latest_snapshot(&log_dir)?.context("no snapshot")?.id);

@@ -11,11 +11,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use quorate_admin::{BlockingConnection, Endpoint};
+use quorate_admin::{BlockingConnection, Connector, Endpoint};
 use quorate_rpc::api_versions::SERVED;
 use quorate_testkit::frames::{Mutator, recorded_requests};
-use quorate_testkit::logs;
-use quorate_testkit::{NodeSpec, ProcessCluster, Tail};
+use quorate_testkit::{NodeSpec, ProcessCluster, Tail, logs};
 use quorate_wire::message::ApiKey;
 
 use crate::case::{Case, Stage};
@@ -68,8 +67,11 @@ fn run(options: &Options, stage: &Stage) -> Result<String> {
 /// Every frame of an API that ApiVersions lists is answered as it was recorded, and every other closes its connection.
 fn as_they_are(quorum: &ProcessCluster) -> Result<String> {
     let (mut answered, mut closed) = (0, 0);
-    let connection =
-        BlockingConnection::open(&Endpoint::new("127.0.0.1", quorum.port(1)?), PATIENCE)?;
+    let connection = BlockingConnection::open(
+        &Connector::plaintext(),
+        &Endpoint::new("127.0.0.1", quorum.port(1)?),
+        PATIENCE,
+    )?;
     for frame in &recorded_requests(quorum.cluster_id())? {
         let api = frame.get(4..6).and_then(|api| <[u8; 2]>::try_from(api).ok());
         let api = i16::from_be_bytes(api.context("a frame without a header")?);

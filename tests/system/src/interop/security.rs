@@ -174,7 +174,7 @@ impl<'a> Run<'a> {
     fn connect(&self, id: i32) -> Result<BlockingConnection> {
         let connector = if id == BROKER { &Connector::plaintext() } else { &self.connector };
         let endpoint = Endpoint::new(HOST, self.cluster.port(id)?);
-        Ok(BlockingConnection::open_with(connector, &endpoint, TIMEOUT)?)
+        Ok(BlockingConnection::open(connector, &endpoint, TIMEOUT)?)
     }
 
     /// Lets the broker's anonymous clients use topics that start with `allowed-`.
@@ -276,7 +276,7 @@ impl<'a> Run<'a> {
         for node in self.cluster.controllers() {
             let endpoint = Endpoint::new(HOST, node.port());
             wait_for(&format!("{} to accept a delegation token", node.name()), TIMEOUT, || {
-                Ok(BlockingConnection::open_with(&connector, &endpoint, TIMEOUT).ok())
+                Ok(BlockingConnection::open(&connector, &endpoint, TIMEOUT).ok())
             })?;
         }
         Ok(tool)

@@ -10,9 +10,8 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use quorate_admin::{BlockingConnection, Endpoint, block_on};
-use quorate_testkit::logs;
-use quorate_testkit::{End, NodeSpec, Probe, ProcessCluster, Release, stdout_of, wait_for};
+use quorate_admin::{BlockingConnection, Connector, Endpoint, block_on};
+use quorate_testkit::{End, NodeSpec, Probe, ProcessCluster, Release, logs, stdout_of, wait_for};
 
 use super::say_errors;
 use crate::case::{Case, LONG_ELECTION_TIMEOUT, LONG_FETCH_TIMEOUT, Stage};
@@ -63,7 +62,7 @@ fn empty_sole_voter(stage: &Stage, release: &Release) -> Result<String> {
         wait_for("the Java controller", PATIENCE, || {
             quorum.check()?;
             let address = Endpoint::new("127.0.0.1", quorum.port(ADDED)?);
-            Ok(BlockingConnection::open(&address, PATIENCE).ok().map(drop))
+            Ok(BlockingConnection::open(&Connector::plaintext(), &address, PATIENCE).ok().map(drop))
         })
     };
     let wait_for_voter = |quorum: &mut ProcessCluster, id| {

@@ -12,18 +12,17 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
-use quorate_admin::{Endpoint, block_on, create_snapshot};
+use quorate_admin::{Connector, Endpoint, block_on, create_snapshot};
 use quorate_testkit::logs::Log;
 use quorate_testkit::{End, NO_IDLE_WRITES, NodeSpec, Process, ProcessCluster, Release, wait_for};
 
-use super::Options;
 use super::disk::Disk;
 use super::elections::Elections;
 use super::failure::{Checked, found};
 use super::history::{History, Incarnation};
 use super::lines::Outcome;
 use super::output::{self, Event, Printed};
-use super::verdict;
+use super::{Options, verdict};
 use crate::binary::POWER_CUT_SEED;
 use crate::faults::{Cluster, Fault, Injector};
 use crate::random::Random;
@@ -411,8 +410,14 @@ impl Loop {
         let mut ends = Vec::new();
         for node in self.cluster.nodes() {
             let endpoint = Endpoint::new("127.0.0.1", node.port());
-            let create =
-                create_snapshot(&endpoint, SETTLE_BOUND, Duration::from_secs(1), |_, _| {});
+            let connector = Connector::plaintext();
+            let create = create_snapshot(
+                &connector,
+                &endpoint,
+                SETTLE_BOUND,
+                Duration::from_secs(1),
+                |_, _| {},
+            );
             ends.push(block_on(create)?.id.offset.0);
         }
         Ok(ends)

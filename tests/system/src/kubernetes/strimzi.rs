@@ -299,7 +299,7 @@ group.initial.rebalance.delay.ms=0
 
     fn connect(&self, id: i32, host: &str) -> Result<BlockingConnection> {
         let endpoint = Endpoint::new(host, self.cluster.port(id)?);
-        Ok(BlockingConnection::open_with(&self.connector, &endpoint, TIMEOUT)?)
+        Ok(BlockingConnection::open(&self.connector, &endpoint, TIMEOUT)?)
     }
 
     /// Runs the manual's commands under a heading, with the file of node 1. Returns their first line.

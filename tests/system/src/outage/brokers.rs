@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use quorate_admin::{BlockingConnection, Endpoint};
+use quorate_admin::{BlockingConnection, Connector, Endpoint};
 use quorate_testkit::{ProcessCluster, TIMEOUT};
 use quorate_wire::message::{
     FetchPartition, FetchRequest, FetchTopic, MetadataRequest, MetadataRequestTopic,
@@ -21,7 +21,11 @@ const UNKNOWN_LEADER_EPOCH: i16 = 75;
 pub(super) struct Brokers(Vec<BlockingConnection>);
 
 fn connect(cluster: &ProcessCluster, id: i32) -> Result<BlockingConnection> {
-    Ok(BlockingConnection::open(&Endpoint::new("127.0.0.1", cluster.port(id)?), TIMEOUT)?)
+    Ok(BlockingConnection::open(
+        &Connector::plaintext(),
+        &Endpoint::new("127.0.0.1", cluster.port(id)?),
+        TIMEOUT,
+    )?)
 }
 
 impl Brokers {

@@ -77,7 +77,7 @@ pub(super) fn run(stage: &Stage) -> Result<String> {
 }
 
 pub(super) fn request(connector: &Connector, endpoint: &Endpoint) -> quorate_admin::Result<()> {
-    BlockingConnection::open_with(connector, endpoint, REQUEST_TIMEOUT)?.describe_quorum().map(drop)
+    BlockingConnection::open(connector, endpoint, REQUEST_TIMEOUT)?.describe_quorum().map(drop)
 }
 
 /// Sends requests, each on a new connection, until the channel closes. Returns their number.

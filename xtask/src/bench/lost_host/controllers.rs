@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use quorate_admin::{BlockingConnection, Endpoint};
+use quorate_admin::{BlockingConnection, Connector, Endpoint};
 use quorate_system_tests::network::{self, raft_address};
 use quorate_testkit::logs::{Log, decode};
 use quorate_testkit::{NodeSpec, ProcessCluster, Release, TIMEOUT};
@@ -128,7 +128,8 @@ impl Broker {
         };
         let request =
             CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() };
-        let response = BlockingConnection::open(&self.endpoint, TIMEOUT)?.send(&request)?;
+        let response = BlockingConnection::open(&Connector::plaintext(), &self.endpoint, TIMEOUT)?
+            .send(&request)?;
         let errors = response.topics.iter().map(|topic| topic.error_code);
         ensure!(errors.eq([0]), "broker {} cannot create a topic: {response:?}", self.id);
         Ok(())
@@ -141,7 +142,11 @@ impl Quorum for Controllers {
         self.connections.clear();
         for address in VOTERS.map(raft_address) {
             let endpoint = Endpoint::new(&address.ip().to_string(), address.port());
-            self.connections.push(BlockingConnection::open(&endpoint, TIMEOUT)?);
+            self.connections.push(BlockingConnection::open(
+                &Connector::plaintext(),
+                &endpoint,
+                TIMEOUT,
+            )?);
         }
         Ok(leader.try_into()?)
     }

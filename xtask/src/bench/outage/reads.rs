@@ -5,7 +5,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use quorate_admin::{BlockingConnection, Endpoint};
+use quorate_admin::{BlockingConnection, Connector, Endpoint};
 use quorate_testkit::{NodeSpec, ProcessCluster, Release, TIMEOUT, wait_for};
 use quorate_wire::message::{
     CreatableTopic, CreateTopicsRequest, DescribeConfigsRequest, DescribeConfigsResource,
@@ -40,7 +40,7 @@ pub(super) fn run(
         cluster.launch_brokers(&[BROKER], &spec)?;
         cluster.wait_for_voters()?;
         let endpoint = Endpoint::new("127.0.0.1", cluster.port(BROKER)?);
-        let mut broker = BlockingConnection::open(&endpoint, TIMEOUT)?;
+        let mut broker = BlockingConnection::open(&Connector::plaintext(), &endpoint, TIMEOUT)?;
         let topics = vec![CreatableTopic {
             name: TOPIC.to_owned(),
             num_partitions: 1,

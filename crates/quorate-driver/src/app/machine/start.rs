@@ -11,7 +11,6 @@ use crate::app::history::with_failures;
 use crate::app::origin::Origin;
 use crate::app::{App, Context, Level, Save, Scratch, StateError, record};
 
-#[doc(hidden)]
 impl<A: App> Machine<A> {
     /// Sets how snapshots are checked, and repeats the check of a state on disk that has loaded one.
     pub fn check_snapshots(

@@ -90,7 +90,7 @@ fn replicas_refuse_a_command_above_the_lowest_version_and_the_leader_keeps_it_ou
 
     let mut leader = Fixture::new();
     leader.lead(Epoch(1));
-    assert_eq!(leader.call(&writer([command()]).next_request(Epoch(1)).unwrap()).1, 0);
+    assert_eq!(leader.call(&writer([command()]).next_request(Epoch(1), 0).unwrap().1).1, 0);
     for record in [Level::of_new_cluster(), record::begin(record::CHECK).into()] {
         assert!(record::validate::<u32>(&record, Level::new(2, None), 1).is_err());
     }

@@ -69,7 +69,7 @@ fn an_application_without_a_deadline_gets_no_stamps() {
     let mut leader = Fixture::new();
     leader.apply_record(Level::new(3, Some(0)).record());
     leader.lead(Epoch(1));
-    let request = writer([Proposal::command(&0_u32, None)]).next_request(Epoch(1)).unwrap();
+    let request = writer([Proposal::command(&0_u32, None)]).next_request(Epoch(1), 0).unwrap().1;
     assert_eq!((leader.call(&request).1, leader.host.deadline()), (1, None));
     assert!(!leader.host.service().reports().is_stamping(Epoch(1)));
 }

@@ -81,7 +81,7 @@ async fn api_versions_lists_the_apis_and_features_of_the_service() {
         features.epoch = Some(7);
     });
     let endpoint = Endpoint::new("127.0.0.1", routed.address.port());
-    let mut client = Client::connect(&endpoint, "tool", LONG).await.unwrap();
+    let mut client = Client::connect(&Default::default(), &endpoint, "tool", LONG).await.unwrap();
     assert_eq!(client.versions().choose(NORMAL), Some(7));
     assert_eq!(client.versions().choose(ApiKey::Vote), Some(2));
     assert_eq!(client.versions().feature("group.version"), Some((0, 1)));
@@ -129,7 +129,7 @@ async fn requests_of_disconnected_clients_count_until_the_service_responds() {
 async fn a_client_accepts_a_response_of_100_mebibytes_and_no_more() {
     let mut routed = Routed::start(wide()).await;
     let endpoint = Endpoint::new("127.0.0.1", routed.address.port());
-    let mut client = Client::connect(&endpoint, "tool", LONG).await.unwrap();
+    let mut client = Client::connect(&Default::default(), &endpoint, "tool", LONG).await.unwrap();
     for (size, is_accepted) in [(100 << 20, true), ((100 << 20) + 1, false)] {
         let respond = async {
             let (request, reply) = routed.next().await;

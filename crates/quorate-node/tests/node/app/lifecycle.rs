@@ -6,7 +6,7 @@ use std::path::Path;
 use quorate_node::app::{
     self, FormatError, ReadError, Replicated, StartError, Stopped, WriteError,
 };
-use quorate_node::{NotTaken, admin};
+use quorate_node::raw::NotTaken;
 
 use crate::app::{List, cluster, cluster_with, eventually, list, write};
 
@@ -94,7 +94,7 @@ async fn a_new_voter_starts_from_a_snapshot_and_an_unsafe_removal_is_refused() {
     write(&node, "two of three").await;
     let error = node.remove_voter(third).await.unwrap_err();
     assert!(
-        matches!(error, quorate_node::app::VoterError::Change(it) if it.kind() == admin::ErrorKind::Unsafe)
+        matches!(error, quorate_node::app::VoterError::Change(it) if it.kind() == quorate_admin::ErrorKind::Unsafe)
     );
     node.remove_voter(1).await.unwrap();
     node.watch().wait_for(|status| status.voters == [2, 3]).await.unwrap();

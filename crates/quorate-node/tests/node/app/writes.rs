@@ -6,9 +6,9 @@ use std::time::Duration;
 use quorate_node::app::{
     App, Codec, Context, Result, SessionId, Snapshot, SnapshotReader, WriteError,
 };
-use quorate_node::service::{Authorizer, RequestContext};
+use quorate_node::raw::service::{Authorizer, RequestContext};
+use quorate_node::raw::{ApiKey, ErrorCode};
 use quorate_node::testing::Cluster;
-use quorate_node::{ApiKey, ErrorCode};
 use tokio::task::JoinSet;
 
 use crate::app::{cluster, cluster_with, list, write};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::message::ReplicaDescription;
 use quorate_core::{ListenerName, Offset};
-use quorate_node::{LeaderToken, Node, Outcome};
+use quorate_node::raw::{LeaderToken, Node, Outcome};
 use quorate_testkit::local::{LISTENER, LocalCluster, Recorder, settled_leader};
 pub(crate) use quorate_testkit::local::{endpoints, run};
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use quorate_node::NodeStatistics;
+use quorate_node::raw::NodeStatistics;
 
 use super::page::Page;
 use super::rule_file::parse;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_node::Histogram;
+use quorate_node::raw::Histogram;
 
 use super::mbean::{Form, rows};
 use super::table;

@@ -230,7 +230,7 @@ mod tests {
     use std::time::Duration;
 
     use quorate_controller::Overview;
-    use quorate_node::NodeStatistics;
+    use quorate_node::raw::NodeStatistics;
 
     use super::*;
     use crate::http::health;

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use quorate_controller::{BrokerOverview, Overview, Statistics};
-use quorate_node::{NodeStatistics, RaftStatistics, Traffic};
+use quorate_node::raw::{NodeStatistics, RaftStatistics, Traffic};
 use quorate_wire::message::DescribeReplicaResponse;
 
 use super::Source::{Counter, Counters, Family, Gauge, Histogram};

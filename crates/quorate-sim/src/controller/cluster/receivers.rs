@@ -86,17 +86,21 @@ impl Receivers {
 fn describe_empty(broker: &Broker, model: &Model) -> DescribeLogDirsResponse {
     let mut response = DescribeLogDirsResponse::default();
     for directory in broker.working_directories() {
-        let mut result = DescribeLogDirsResult::default();
-        result.log_dir = directory.to_string();
-        result.total_bytes = 1 << 40;
-        result.usable_bytes = 1 << 40;
+        let mut result = DescribeLogDirsResult {
+            log_dir: directory.to_string(),
+            total_bytes: 1 << 40,
+            usable_bytes: 1 << 40,
+            ..Default::default()
+        };
         for (key, _) in broker.replicas.iter().filter(|(_, own)| own.directory == directory) {
             let Some(known) = model.topics.get(&key.0) else { continue };
-            let mut partition = DescribeLogDirsPartition::default();
-            partition.partition_index = key.1;
-            let mut topic = DescribeLogDirsTopic::default();
-            topic.name = known.name.to_string();
-            topic.partitions = vec![partition];
+            let partition =
+                DescribeLogDirsPartition { partition_index: key.1, ..Default::default() };
+            let topic = DescribeLogDirsTopic {
+                name: known.name.to_string(),
+                partitions: vec![partition],
+                ..Default::default()
+            };
             result.topics.push(topic);
         }
         response.results.push(result);

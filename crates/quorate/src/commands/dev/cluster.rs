@@ -10,7 +10,7 @@ use quorate_core::Endpoint;
 use quorate_offline::format;
 use quorate_server::{Config, uuid};
 use quorate_storage::fs::FileSystem as _;
-use quorate_storage::{RealFs, RealLock, StorageError, reseed};
+use quorate_storage::{RealFs, RealLock};
 
 use super::broker::Broker;
 use super::escape;
@@ -106,12 +106,7 @@ impl Cluster {
         }
         let lock = RealFs.lock(&dir.join(LOCK_FILE));
         let lock = lock.map_err(|error| cannot("lock the directory", error))?;
-        // An older release takes no such lock, but its nodes take theirs.
-        let is_running = |id| {
-            let data = dir.join(format!("node{id}/data"));
-            matches!(reseed::check_unlocked(&RealFs, &data), Err(StorageError::Locked { .. }))
-        };
-        let Some(lock) = lock.filter(|_| !(1..=NODES).any(is_running)) else {
+        let Some(lock) = lock else {
             return Err(Failure::new(format!("{} is in use by a running quorum", dir.display()))
                 .next("stop that `quorate dev`, or specify another directory with --dir"));
         };

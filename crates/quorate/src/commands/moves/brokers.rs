@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_admin::{Connection, Connector, Endpoint, block_on, log_dirs};
+use quorate_controller::balance::Addresses;
 use quorate_metadata::Metadata;
-use quorate_server::balance::Addresses;
 
 use crate::client::Brokers;
 use crate::failure::Failure;

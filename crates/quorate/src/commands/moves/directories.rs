@@ -6,11 +6,11 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use quorate_admin::join_ids;
+use quorate_controller::balance::{Disks, Name, StoredPlan, can_finish, config_record};
 use quorate_metadata::{BROKER_RESOURCE, Metadata};
 use quorate_offline::planning::copying::{Obstacle, Progress, Step};
 use quorate_offline::planning::directories::{Shift, Shifts};
 use quorate_offline::planning::risks::too_busy;
-use quorate_server::balance::{Disks, Name, StoredPlan, can_finish, config_record};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
@@ -80,7 +80,7 @@ impl Options {
         let mut plans = Vec::new();
         for (&broker, disks) in &findings.sizes.0 {
             let rate = own_rate(&metadata, broker).unwrap_or(self.rate);
-            let (shifts, blocked) = Shifts::plan_at(disks, rate, |name| topics.contains(name));
+            let (shifts, blocked) = Shifts::plan(disks, rate, |name| topics.contains(name));
             plans.push(BrokerPlan { broker, shifts, blocked });
         }
         let moves = || plans.iter().flat_map(|plan| &plan.shifts.moves);

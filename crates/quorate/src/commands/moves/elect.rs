@@ -5,9 +5,9 @@ use std::io::Write;
 
 use quorate_admin::log_ends::{self, LogEnd, Name};
 use quorate_admin::{ErrorKind, block_on, join_ids};
+use quorate_controller::balance::Reading;
 use quorate_metadata::{Metadata, NO_LEADER, PartitionSet};
 use quorate_offline::electing::{Election, classify, name};
-use quorate_server::balance::Reading;
 use serde_json::json;
 
 use super::brokers::BrokerClient;

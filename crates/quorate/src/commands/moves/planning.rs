@@ -6,13 +6,13 @@ use std::io::{self, Read as _, Write};
 use std::path::{Path, PathBuf};
 
 use quorate_admin::join_ids;
+use quorate_controller::balance::planner::{BrokerState, Layout, MAX_LAYOUT_BYTES, Plan};
+use quorate_controller::balance::{
+    DEFAULT_RATE, DRAINING, Placements, Sizes, StoredPlan, arrivals, config_record, hold,
+};
 use quorate_metadata::{BROKER_RESOURCE, Metadata, NO_LEADER};
 use quorate_offline::electing::is_demoted;
 use quorate_offline::planning::{Task, risks};
-use quorate_server::balance::planner::{BrokerState, Layout, MAX_LAYOUT_BYTES, Plan};
-use quorate_server::balance::{
-    DEFAULT_RATE, DRAINING, Placements, Sizes, StoredPlan, arrivals, config_record, hold,
-};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
@@ -89,7 +89,9 @@ impl Options {
         out: &mut dyn Write,
     ) -> Result<(), Failure> {
         let mut cluster = Cluster::connect(controllers, self.flags.timeout)?;
-        let is_old = !self.dry_run && check_idle(&cluster)?;
+        if !self.dry_run {
+            check_idle(&cluster)?;
+        }
         let metadata = cluster.metadata()?;
 
         let mut survey = None;
@@ -102,11 +104,6 @@ impl Options {
         let findings = survey.as_ref().map(|survey| survey.findings(&metadata));
         let (mut layout, mut warnings) =
             self.layout(&cluster, &metadata, task, scope, findings.as_ref())?;
-        if findings.is_some() && is_old {
-            warnings.push(
-                "the leader has release 0.1.3, and watches neither disks nor writes".to_owned(),
-            );
-        }
         warnings.extend(due_elections(&metadata));
         let has_unread = findings.as_ref().is_some_and(|findings| !findings.unread.is_empty());
         let sizes = findings.map(|findings| findings.sizes).unwrap_or_default();
@@ -150,9 +147,6 @@ impl Options {
         }
         if !plan.moves.is_empty() {
             survey.iter().try_for_each(|it| place(it, &metadata, &placements, &mut stored))?;
-            if is_old {
-                stored.downgrade();
-            }
             records.extend(stored.store(&cluster.metadata()?, self.rate, now_ms()));
             report["planId"] = json!(stored.id);
         }
@@ -196,7 +190,7 @@ impl Options {
         let mut held = unfit.ids();
         held.extend(findings.iter().flat_map(|findings| findings.sizes.unread(metadata)));
         let min_isr = self.min_isr.map(usize::from);
-        let (mut layout, mut warnings) = task.layout_holding(metadata, min_isr, &held)?;
+        let (mut layout, mut warnings) = task.layout(metadata, min_isr, &held)?;
         warnings.extend(unfit.warnings("neither gains nor loses replicas"));
         scope.apply(&mut layout)?;
         let Some(findings) = findings else {
@@ -381,10 +375,10 @@ fn place(
     Ok(())
 }
 
-/// Returns whether the leader has release 0.1.3.
-fn check_idle(cluster: &Cluster) -> Result<bool, Failure> {
-    match cluster.progress()? {
-        Some(plan) if plan.state.is_empty() => Ok(plan.max_version < 2),
+/// Fails unless the leader can execute a new plan.
+fn check_idle(cluster: &Cluster) -> Result<(), Failure> {
+    match cluster.progress()?.filter(|plan| plan.max_version >= 2) {
+        Some(plan) if plan.state.is_empty() => Ok(()),
         Some(plan) => Err(Failure::new(format!("another plan ({}) is {}", plan.kind, plan.state))
             .next("wait for it with `quorate moves --wait`, or run `quorate moves cancel`")),
         None => Err(Failure::new(

@@ -5,8 +5,8 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use quorate_admin::{format_age, join_ids};
+use quorate_controller::balance::{Sizes, Stage, StoredPlan};
 use quorate_metadata::Metadata;
-use quorate_server::balance::{Sizes, Stage, StoredPlan};
 use quorate_server::plan_as_json;
 use quorate_wire::message::{DescribedMove, DescribedPlan};
 use serde_json::json;

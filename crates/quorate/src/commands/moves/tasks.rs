@@ -4,9 +4,9 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use quorate_admin::Admin;
+use quorate_controller::balance::{DRAINING, config_record};
 use quorate_metadata::BROKER_RESOURCE;
 use quorate_offline::planning::Task;
-use quorate_server::balance::{DRAINING, config_record};
 use serde_json::json;
 
 use super::planning::Options;

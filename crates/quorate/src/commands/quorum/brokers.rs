@@ -86,6 +86,6 @@ fn is_at_recorded_address(leader: &QuorumDescription) -> bool {
 
 fn is_absent(admin: &Admin, listener: &RegisteredListener) -> bool {
     let endpoint = Endpoint::new(&listener.host, listener.port);
-    block_on(Connection::open_with(admin.connector(), &endpoint, TIMEOUT))
+    block_on(Connection::open(admin.connector(), &endpoint, TIMEOUT))
         .is_err_and(|error| !error.may_be_running())
 }

@@ -3,7 +3,7 @@
 use std::io::{IsTerminal as _, Write};
 use std::time::Duration;
 
-use quorate_admin::{CreatedSnapshot, block_on, create_snapshot_with};
+use quorate_admin::{CreatedSnapshot, block_on, create_snapshot};
 use quorate_core::{Endpoint, OffsetAndEpoch};
 use quorate_rpc::create_snapshot::{SnapshotAnswer, SnapshotOutcome};
 use quorate_storage::checkpoint;
@@ -69,15 +69,10 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     })?;
     let interval = if std::io::stderr().is_terminal() { ON_A_TERMINAL } else { OTHERWISE };
     let timeout = Duration::from_secs(args.timeout);
-    let created = block_on(create_snapshot_with(
-        &connector,
-        &endpoint,
-        timeout,
-        interval,
-        |response, waited| {
+    let created =
+        block_on(create_snapshot(&connector, &endpoint, timeout, interval, |response, waited| {
             crate::terminal::note(&progress(response, waited));
-        },
-    ));
+        }));
     let CreatedSnapshot { id, is_new, bytes, records, elapsed, .. } =
         created.map_err(|error| match error.snapshot_response() {
             Some(response) => refusal(&endpoint, response),

@@ -34,7 +34,10 @@ fn create(answers: Vec<SnapshotAnswer>, more: &[&str]) -> (Output, Vec<SnapshotW
         let (wishes, mut wanted) = mpsc::channel(1);
         let limits = Limits::new(9, 9, 1 << 20, 1 << 20);
         let inbox = mpsc::channel(1).0;
-        let listener = Listener::bind(config, limits, context, inbox, wishes).await.expect("bound");
+        let listener =
+            Listener::bind(config, limits, context, inbox, wishes, None, Default::default())
+                .await
+                .expect("bound");
         let endpoint = listener.address().to_string();
         let more: Vec<String> = more.iter().map(|flag| (*flag).to_owned()).collect();
         let command = tokio::task::spawn_blocking(move || {

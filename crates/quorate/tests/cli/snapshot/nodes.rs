@@ -1,6 +1,6 @@
 //! Nodes that run: a snapshot is asked for, and a download is watched.
 
-use quorate_admin::BlockingConnection;
+use quorate_admin::{BlockingConnection, Connector};
 use quorate_core::Endpoint;
 use quorate_testkit::{End, NO_IDLE_WRITES, Signal, free_port, wait_for};
 use quorate_wire::message::DescribeClusterRequest;
@@ -10,7 +10,12 @@ use super::{object, refused};
 use crate::support::{Home, TIMEOUT, quorate, text, wait_until};
 
 fn connect(home: &Home) -> BlockingConnection {
-    BlockingConnection::open(&Endpoint::new("127.0.0.1", home.node.port()), TIMEOUT).unwrap()
+    BlockingConnection::open(
+        &Connector::plaintext(),
+        &Endpoint::new("127.0.0.1", home.node.port()),
+        TIMEOUT,
+    )
+    .unwrap()
 }
 
 /// What a node says of itself.

@@ -68,7 +68,7 @@ impl Cluster {
         let mut unfit = Unfit::new(Some(view), &metadata, Permission::Receive);
         unfit.ignore(&drained);
         let held = [unfit.ids(), sizes.unread(&metadata)].concat();
-        let layout = task.layout_holding(&metadata, Some(run.shape.min_isr), &held);
+        let layout = task.layout(&metadata, Some(run.shape.min_isr), &held);
         let (mut layout, _) = layout.map_err(|error| error.to_string())?;
         sizes.apply(&mut layout);
         if !sizes.pin_unknown(&metadata, &mut layout).is_empty() && !drained.is_empty() {

@@ -243,19 +243,25 @@ impl Cluster {
         let broker = &self.brokers[index];
         let mut response = DescribeLogDirsResponse::default();
         for directory in broker.working_directories() {
-            let mut result = DescribeLogDirsResult::default();
-            result.log_dir = directory.to_string();
-            result.total_bytes = run.storage.volumes.get(&directory)?.capacity.cast_signed();
-            result.usable_bytes = self.free_space(run, index, directory).cast_signed();
+            let mut result = DescribeLogDirsResult {
+                log_dir: directory.to_string(),
+                total_bytes: run.storage.volumes.get(&directory)?.capacity.cast_signed(),
+                usable_bytes: self.free_space(run, index, directory).cast_signed(),
+                ..Default::default()
+            };
             for (key, replica) in
                 broker.replicas.iter().filter(|(_, own)| own.directory == directory)
             {
-                let mut partition = DescribeLogDirsPartition::default();
-                partition.partition_index = key.1;
-                partition.partition_size = replica.stored_bytes.cast_signed();
-                let mut topic = DescribeLogDirsTopic::default();
-                topic.name = self.timeline.latest().topics[&key.0].name.to_string();
-                topic.partitions = vec![partition];
+                let partition = DescribeLogDirsPartition {
+                    partition_index: key.1,
+                    partition_size: replica.stored_bytes.cast_signed(),
+                    ..Default::default()
+                };
+                let topic = DescribeLogDirsTopic {
+                    name: self.timeline.latest().topics[&key.0].name.to_string(),
+                    partitions: vec![partition],
+                    ..Default::default()
+                };
                 result.topics.push(topic);
             }
             response.results.push(result);

@@ -1,0 +1,68 @@
+//! The re-exports that the next release removes from `quorate-node` on purpose.
+
+use serde_json::Value;
+
+/// Returns the paths in the first column of the tables in the changelog's section "Unreleased".
+pub(super) fn listed(changelog: &str) -> Vec<&str> {
+    let section = changelog.split("\n## ").find(|section| section.starts_with("Unreleased"));
+    let rows = section.unwrap_or_default().lines();
+    let first_cells =
+        rows.filter_map(|row| row.trim_start().strip_prefix("| `")?.split('`').next());
+    first_cells.filter(|cell| cell.starts_with("quorate_node::")).collect()
+}
+
+/// Deletes a re-export from rustdoc JSON, and returns whether it existed. `*` names a glob.
+pub(super) fn remove(api: &mut Value, path: &str) -> bool {
+    let mut parent = Value::Null;
+    let mut id = api["root"].clone();
+    for name in path.split("::").skip(1) {
+        let Some(child) = find_child(api, &id, name) else { return false };
+        parent = std::mem::replace(&mut id, child);
+    }
+    let siblings = api["index"][parent.to_string()]["inner"]["module"]["items"].as_array_mut();
+    siblings.expect("the item was found in this list").retain(|sibling| *sibling != id);
+    api["index"].as_object_mut().is_some_and(|index| index.remove(&id.to_string()).is_some())
+}
+
+fn find_child(api: &Value, module: &Value, name: &str) -> Option<Value> {
+    let children = api["index"][module.to_string()]["inner"]["module"]["items"].as_array()?;
+    let has_name = |id: &&Value| {
+        let item = &api["index"][id.to_string()];
+        let import = &item["inner"]["use"];
+        if import["is_glob"] == true {
+            return name == "*";
+        }
+        item["name"] == name || import["name"] == name
+    };
+    children.iter().find(has_name).cloned()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_the_unreleased_section_lists_removals() {
+        let row = |name| format!("   | `quorate_node::{name}` | `other` |\n");
+        let changelog = format!("#\n## Unreleased\n{}\n## 0.1.5\n{}", row("new"), row("old"));
+        assert_eq!(listed(&changelog), ["quorate_node::new"]);
+    }
+
+    #[test]
+    fn a_name_or_a_glob_is_removed_once() {
+        let mut api = json!({"root": 0, "index": {
+            "0": {"inner": {"module": {"items": [1, 2]}}},
+            "1": {"name": "raw", "inner": {"module": {"items": [3, 4]}}},
+            "2": {"inner": {"use": {"name": "raw", "is_glob": true}}},
+            "3": {"inner": {"use": {"name": "admin"}}},
+            "4": {"inner": {"use": {"name": "Node"}}},
+        }});
+        for path in ["quorate_node::*", "quorate_node::raw::admin"] {
+            assert!(remove(&mut api, path));
+            assert!(!remove(&mut api, path));
+        }
+        assert_eq!(api["index"]["1"]["inner"]["module"]["items"], json!([4]));
+    }
+}
