@@ -38,7 +38,7 @@ jobs:
       - uses: actions/checkout@v6
         with: {persist-credentials: false}
       - run: rustup default 1.100
-      - run: cargo test --locked -p quorate-core -p quorate-driver
+      - run: cargo test --locked -p quorate-core -p quorate-driver -p quorate-app
       - run: cargo test --locked -p quorate-node --doc
       - run: 'ulimit -n 4096 && cargo test --locked -p quorate-node --test node app::'
       - run: cargo test --locked -p kv -p counters

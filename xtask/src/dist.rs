@@ -26,7 +26,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
 const LIBRARY_PAGES: [&str; 5] = [
     "crates/quorate-node/src/program.md",
     "crates/quorate-node/src/app/guide.md",
-    "crates/quorate-driver/src/app/format.md",
+    "crates/quorate-app/src/format.md",
     "examples/kv/README.md",
     "examples/sqlite/README.md",
 ];

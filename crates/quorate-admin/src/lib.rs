@@ -65,4 +65,4 @@ pub use survey::{ReachableNode, Survey, UnreachableNode};
 pub use transfer::Transfer;
 pub use upgrade::Upgrade;
 pub use verify::{ComparedLog, LogComparison};
-pub use voters::{Voters, join_ids};
+pub use voters::Voters;

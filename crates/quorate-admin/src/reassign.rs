@@ -9,14 +9,14 @@ use std::collections::BTreeSet;
 use quorate_core::NodeId;
 use quorate_core::message::{Changed, ErrorCode};
 use quorate_core::reassignment::{Step, plan};
-use quorate_core::wording::term;
+use quorate_core::wording::{join_ids, term};
 use quorate_rpc::alter_quorum::{request_out, response_in};
 
 use crate::connection::{WRITE_TIMEOUT, send_with};
 use crate::error::printable;
 use crate::quorum::Quorum;
 use crate::watch::{CommitCheck, Watch};
-use crate::{Admin, Error, ErrorKind, Result, VoterChange, Voters, join_ids};
+use crate::{Admin, Error, ErrorKind, Result, VoterChange, Voters};
 
 /// The reason to poll again when the leader's view predates its election.
 const NEW_LEADER: &str = "there is a new leader";

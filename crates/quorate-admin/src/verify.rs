@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use quorate_core::Offset;
 use quorate_core::message::ErrorCode;
+use quorate_core::wording::join_ids;
 use quorate_rpc::extension::{ExtensionRequest, ExtensionResponse};
 use quorate_wire::message::ChecksumLogResponse;
 
-use crate::{
-    Admin, Connection, Endpoint, ErrorKind, Finding, FindingKind, Result, Survey, join_ids,
-};
+use crate::{Admin, Connection, Endpoint, ErrorKind, Finding, FindingKind, Result, Survey};
 
 /// The timeout of one request, which reads about a megabyte.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use quorate_core::wording::join_ids;
+
 /// A replica that has not fetched for longer is down. Live replicas fetch twice a second, and
 /// Kafka's leader resigns after three seconds without a majority.
 pub(crate) const MAX_SILENCE: Duration = Duration::from_secs(3);
@@ -83,9 +85,4 @@ impl fmt::Display for Voters {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&join_ids(self.ids()))
     }
-}
-
-/// Formats node ids as `1, 2, 3`.
-pub fn join_ids(ids: impl IntoIterator<Item = i32>) -> String {
-    ids.into_iter().map(|id| id.to_string()).collect::<Vec<_>>().join(", ")
 }

@@ -2,11 +2,12 @@
 
 use quorate_driver::service::audit::name;
 use quorate_driver::service::{Principal, RequestContext};
+use quorate_maintenance::flags;
+use quorate_metadata::values::parse_bool;
 use quorate_metadata::{Acl, BROKER_RESOURCE, TOPIC_RESOURCE};
 use quorate_wire::metadata::MetadataRecord;
 
-use crate::configs::values::parse_bool;
-use crate::configs::{flags, is_public};
+use crate::configs::is_public;
 use crate::secrets::is_secret;
 use crate::turn::Turn;
 

@@ -1,59 +1,36 @@
-//! Moves partitions by a plan that is stored in the log. This is not a stable API.
+//! Moves partitions by a plan that is stored in the log.
 //!
 //! A command or the healer stores the plan as cluster-default broker configs. The executor derives
 //! all progress from the partitions, so a new leader needs nothing else. See
 //! `docs/adr/0023-plans-are-configs.md`.
 
-mod disks;
 mod executor;
 mod heal;
-mod kind;
-mod layout;
-mod moves;
 mod progress;
-mod reading;
 mod readings;
 pub(crate) mod requests;
-mod selection;
-mod sizes;
 mod space;
-mod stored;
 
 use std::collections::BTreeSet;
 
-pub use quorate_balance as planner;
 use quorate_core::Instant;
 use quorate_core::alarms::AlarmKind;
+use quorate_maintenance::plans::{Kind, Memory, Stage, State, StoredPlan};
 use quorate_metadata::{BROKER_RESOURCE, Metadata, PartitionId};
 use quorate_wire::message::{DescribedAlarm, DescribedPlan};
 use quorate_wire::metadata::MetadataRecord;
 use tracing::error;
 
-pub use self::disks::{Disks, Fill, Name};
 use self::executor::Executor;
 use self::heal::Healer;
-pub use self::heal::Memory;
-pub use self::kind::Kind;
-pub use self::layout::{hold, layout};
-pub use self::moves::{Move, Stage};
-pub use self::progress::{can_finish, concurrency};
-pub use self::reading::{Addresses, Attempts, Listeners, Origin, READ_TIMEOUT, Reading};
 use self::readings::Readings;
 pub use self::readings::{DiskReader, Inquiry};
-pub use self::selection::{Selection, min_isr};
-pub use self::sizes::{Placement, Placements, PlanError, Sizes, arrivals};
-pub use self::stored::{RATE, State, StoredPlan, THROTTLED, config_record, is_plan_key};
 use crate::audit::audit;
 use crate::brokers::Brokers;
 use crate::census::Census;
-use crate::configs::flags;
 use crate::error::ApiError;
 use crate::turn::Turn;
-
-/// The bytes per second for each receiving broker: a sixth of a gigabit link.
-pub const DEFAULT_RATE: u64 = 20 << 20;
-/// The config that keeps new replicas away from a broker.
-pub const DRAINING: &str = flags::DRAINING.key;
+use quorate_maintenance::flags;
 
 /// Runs a job on another thread.
 pub type Worker = Box<dyn FnMut(Box<dyn FnOnce() + Send>) + Send>;

@@ -4,7 +4,6 @@
 //! steps. A new leader needs none of that state: it reads the log, and brokers repeat their
 //! requests until they see the result. The exception is [`Replaced`].
 
-mod condition;
 mod demotion;
 mod detector;
 mod evidence;
@@ -25,13 +24,11 @@ use std::time::Duration;
 
 use quorate_core::{Instant, Offset, RateLimit};
 use quorate_driver::service::Ticket;
+use quorate_maintenance::condition::Permission;
 use quorate_metadata::{Broker, Metadata};
 use quorate_wire::metadata::{BrokerRegistrationChangeRecord, MetadataRecord};
 use tracing::{error, info};
 
-pub use self::condition::{Condition, Permission, format_registered};
-pub(crate) use self::condition::{conditions_in_log, select_listed};
-pub(crate) use self::demotion::is_demoted;
 use self::detector::Detector;
 pub(crate) use self::evidence::Floor;
 pub use self::evidence::{EarlyFencing, Evidence};

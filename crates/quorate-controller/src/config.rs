@@ -7,9 +7,10 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use quorate_core::{Endpoints, ListenerName, NodeId};
+use quorate_metadata::values::parse_bool;
 
 use self::security::SecurityConfig;
-use crate::configs::values::{parse_bool, parse_int};
+use crate::configs::values::parse_int;
 use crate::configs::{groups, is_sensitive, schema};
 use crate::units;
 
@@ -198,7 +199,7 @@ impl ControllerConfig {
             impaired_failover: false,
             expects_zookeeper: false,
             heal_after: Duration::ZERO,
-            heal_rate: crate::balance::DEFAULT_RATE,
+            heal_rate: quorate_maintenance::plans::DEFAULT_RATE,
             properties: BTreeMap::new(),
             security: SecurityConfig::default(),
             early_fencing: EarlyFencingConfig {

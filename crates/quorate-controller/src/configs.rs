@@ -9,7 +9,6 @@ mod change;
 mod client_metrics;
 pub(crate) mod connection_limits;
 mod describe;
-pub(crate) mod flags;
 pub(crate) mod groups;
 mod loggers;
 mod node;
@@ -30,9 +29,10 @@ pub(crate) use self::node::is_sensitive;
 use self::resource::ResourceType;
 use self::schema::{Definition, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION};
 pub(crate) use self::validation::{TopicConfigs, check_topic_configs};
-use self::values::{parse_bool, parse_int};
+use self::values::parse_int;
 use crate::ControllerConfig;
 use crate::turn::Turn;
+use quorate_metadata::values::parse_bool;
 
 /// The origin of an effective value, with its number in the protocol (KIP-226).
 #[derive(Clone, Copy, Debug)]

@@ -25,9 +25,9 @@ use self::incidents::Incidents;
 pub(crate) use self::incidents::lag_timeout;
 pub(crate) use self::judge::Judge;
 use crate::active::Active;
-use crate::brokers::Condition;
 use crate::error::{ApiError, code};
 use crate::overview::shorten;
+use quorate_maintenance::condition::Condition;
 
 pub(crate) const MAX_EXAMPLES: usize = 3;
 const MAX_BROKERS: usize = 1000;

@@ -52,7 +52,6 @@ mod topics;
 mod turn;
 pub mod units;
 
-pub use brokers::{Condition, Permission, format_registered};
 pub use brokers::{EarlyFencing, Evidence};
 pub use config::{ConfigError, ControllerConfig};
 pub use configs::Loggers;
@@ -63,5 +62,4 @@ pub use features::UnsupportedLevel;
 pub use health::describe_metadata;
 pub use kafka3::has_only_kafka_3;
 pub use overview::{BrokerOverview, OfflinePartition, Overview};
-pub use partitions::is_replica_lost;
 pub use quorate_metadata::bootstrap::BootstrapError;

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use quorate_core::Instant;
 use quorate_driver::Histogram;
+use quorate_maintenance::condition::Condition;
+use quorate_maintenance::flags::is_demoted;
 use quorate_metadata::{Broker, Metadata, MetadataImage, PartitionId, PartitionSet};
 use quorate_wire::message::ClusterHealth;
 use quorate_wire::metadata::MetadataRecord;
 
 use crate::activation::Role;
 use crate::active::Active;
-use crate::brokers::{Condition, is_demoted};
 use crate::health::Judge;
 use crate::request::Requests;
 use crate::{ControllerConfig, EarlyFencing, Evidence, Statistics, features};
@@ -120,7 +121,7 @@ impl BrokerOverview {
             led_partitions: latest.leader_count(id),
             heartbeat_age: brokers.and_then(|it| it.last_contact(id)).map(|at| now.since(at)),
             is_demoted: is_demoted(latest, id),
-            is_draining: crate::configs::flags::DRAINING.is_set(latest, id),
+            is_draining: quorate_maintenance::flags::DRAINING.is_set(latest, id),
             replicas: census.broker(id).map(|counts| counts.replicas),
             is_probed: brokers.is_some_and(|it| it.is_probed(id)),
             early_fencing: brokers.and_then(|it| it.early_fencing(now, id)),

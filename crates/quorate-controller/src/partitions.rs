@@ -18,7 +18,6 @@ mod updater;
 
 pub(crate) use self::alter::{PendingAlteration, alter_partition};
 pub(crate) use self::directories::assign_directories;
-pub use self::directories::is_replica_lost;
 pub(crate) use self::elect::{PendingElection, elect_leaders};
 pub(crate) use self::false_claims::FalseClaims;
 pub(crate) use self::reassign::reassign;

@@ -7,16 +7,11 @@
 
 use std::collections::BTreeMap;
 
+use quorate_maintenance::replicas::{MIGRATING_DIRECTORY, UNASSIGNED_DIRECTORY};
 use quorate_metadata::Broker;
 use quorate_wire::Uuid;
 use rand_xoshiro::SplitMix64;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
-
-/// The directory of a replica whose broker has yet to choose one (KIP-858).
-pub(crate) const UNASSIGNED_DIRECTORY: Uuid = Uuid(1u128.to_be_bytes());
-
-/// The directory of a replica on a broker that has not registered its directories.
-const MIGRATING_DIRECTORY: Uuid = Uuid::ZERO;
 
 /// Returns the log directory to record for a new replica.
 pub(crate) fn default_directory(broker: Option<&Broker>) -> Uuid {
@@ -25,14 +20,6 @@ pub(crate) fn default_directory(broker: Option<&Broker>) -> Uuid {
         Some([only]) => *only,
         _ => UNASSIGNED_DIRECTORY,
     }
-}
-
-/// Whether all log directories of a broker are closed to new replicas (KIP-1066).
-pub(crate) fn is_cordoned(broker: &Broker) -> bool {
-    let Some(mut cordoned) = broker.record().cordoned_log_dirs.clone() else { return false };
-    cordoned.sort_unstable();
-    let directories = broker.directories();
-    !directories.is_empty() && directories.iter().all(|id| cordoned.binary_search(id).is_ok())
 }
 
 /// A broker that can receive replicas.

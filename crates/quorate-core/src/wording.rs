@@ -5,6 +5,8 @@
 //! choice holds for the whole process, because errors are displayed without a configuration. It
 //! changes only text.
 
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 use core::sync::atomic::{AtomicBool, Ordering};
 
 static IS_CONTROLLER: AtomicBool = AtomicBool::new(false);
@@ -17,4 +19,9 @@ pub fn use_controller_terms() {
 /// Returns the text for a controller's operator, or that for the author of a program.
 pub fn term<T>(controller: T, program: T) -> T {
     if IS_CONTROLLER.load(Ordering::Relaxed) { controller } else { program }
+}
+
+/// Formats node ids as `1, 2, 3`.
+pub fn join_ids(ids: impl IntoIterator<Item = i32>) -> String {
+    ids.into_iter().map(|id| id.to_string()).collect::<Vec<_>>().join(", ")
 }

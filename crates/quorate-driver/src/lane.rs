@@ -67,11 +67,12 @@ struct Own<F: FileSystem> {
     reason: Arc<OnceLock<String>>,
 }
 
-pub(crate) const FAILURE_PREFIX: &[u8] = b"\0the snapshot failed\0";
+/// The start of a record that reports the failure of a snapshot's iterator.
+pub const FAILURE_PREFIX: &[u8] = b"\0the snapshot failed\0";
 
 /// The records with which a state machine discards its snapshot: an empty one, which no snapshot
 /// may have, and then the reason.
-pub(crate) fn failure(reason: &str) -> [Bytes; 2] {
+pub fn failure(reason: &str) -> [Bytes; 2] {
     [Bytes::new(), [FAILURE_PREFIX, reason.as_bytes()].concat().into()]
 }
 

@@ -9,7 +9,6 @@
 
 #![forbid(unsafe_code)]
 
-pub mod app;
 pub mod apply;
 pub mod cold;
 pub mod conformance;
@@ -30,7 +29,7 @@ mod state_machine;
 
 pub use directory::{Directory, OpenError, random_directory_id};
 pub use histogram::Histogram;
-pub use lane::{OwnSnapshot, SnapshotLane, Written};
+pub use lane::{FAILURE_PREFIX, OwnSnapshot, SnapshotLane, Written, failure};
 pub use limits::Limits;
 pub use log::{Filled, Log, unreadable};
 pub use outcome::{NotAppended, Outcome};

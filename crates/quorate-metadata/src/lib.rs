@@ -102,6 +102,7 @@ mod summary;
 mod topic;
 mod transaction;
 mod tree;
+pub mod values;
 mod versions;
 
 pub use acls::{Acl, AclPattern, Acls, parse_cidr_block};

@@ -24,16 +24,13 @@ mod status;
 mod survivor;
 
 pub use bytes::Bytes;
-pub use quorate_core::{Epoch, Offset};
-pub use quorate_driver::app::{
+pub use quorate_app::{
     App, Codec, Context, Error, Result, SessionId, Snapshot, SnapshotReader, SnapshotWriter,
     StateError, WriteError,
 };
 #[cfg(feature = "serde")]
-pub use quorate_driver::{
-    app::{Compact, Json},
-    compact_codec,
-};
+pub use quorate_app::{Compact, Json, compact_codec};
+pub use quorate_core::{Epoch, Offset};
 
 pub use self::backup::Backup;
 pub use self::builder::Builder;

@@ -15,9 +15,9 @@ use quorate_driver::driver::{NotTaken, ReadError, ReadKind};
 use quorate_driver::{LeaderToken, Leadership, NotAppended, Outcome};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::extension_link::Call;
 use crate::pending::{self, OutcomeSender, Pending};
 use crate::raw::NodeStatistics;
+use crate::runtime::extension_link::Call;
 
 /// The time that the target of a transfer has to catch up.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);

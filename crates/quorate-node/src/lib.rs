@@ -17,28 +17,16 @@
 #![forbid(unsafe_code)]
 
 pub mod app;
-mod apply;
-mod checksum;
-mod clock;
-mod cold;
 mod config;
-mod diagnosis;
-mod disk;
-mod driver;
-mod extension_link;
 mod handle;
-mod leadership;
-mod monitor;
 mod node;
 mod pending;
 pub mod raw;
 mod readiness;
 mod rivals;
+mod runtime;
 mod security;
-mod service_link;
-mod snapshots;
 mod statistics;
-mod stopping;
 pub mod testing;
 
 #[cfg(doctest)]

@@ -20,20 +20,20 @@ use quorate_storage::fs::FileSystem;
 use quorate_storage::{StorageError, Store, meta_properties};
 use tokio::sync::{mpsc, watch};
 
-use crate::apply::ApplyThread;
-use crate::clock::{Clock, wall_ms};
 use crate::config::NodeConfig;
-use crate::diagnosis::Diagnosis;
-use crate::disk::Disk;
-use crate::driver::{Channels, DriverThread};
-use crate::extension_link::{self, ExtensionLink, LinkChannels};
 use crate::handle::Handle;
-use crate::leadership::Publisher;
-use crate::monitor::Monitor;
 use crate::raw::VoterPolicy;
 use crate::rivals::Rivals;
+use crate::runtime::apply::ApplyThread;
+use crate::runtime::clock::{Clock, wall_ms};
+use crate::runtime::diagnosis::Diagnosis;
+use crate::runtime::disk::Disk;
+use crate::runtime::driver::{Channels, DriverThread};
+use crate::runtime::extension_link::{self, ExtensionLink, LinkChannels};
+use crate::runtime::leadership::Publisher;
+use crate::runtime::monitor::Monitor;
+use crate::runtime::service_link::{Plain, ServiceLink};
 use crate::security::Security;
-use crate::service_link::{Plain, ServiceLink};
 use crate::statistics::Meters;
 
 /// A running node.
@@ -401,7 +401,7 @@ async fn build<F: FileSystem>(
     let (route, extension_requests) = extension_link::serve(route);
     let mut host_config = HostConfig::with_random_seed()?;
     host_config.max_batch_bytes = config.core.max_batch_bytes;
-    host_config.wall_clock = Some(crate::clock::wall_ms);
+    host_config.wall_clock = Some(crate::runtime::clock::wall_ms);
     let host = ServiceHost::new(service, host_config);
     let mut listeners = Vec::new();
     for listener in &config.listeners {

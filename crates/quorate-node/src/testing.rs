@@ -75,7 +75,7 @@ pub fn check<A: App>(
         fs::create_dir_all(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
         open(&dir)
     };
-    let replies = quorate_driver::app::check(open, commands);
+    let replies = quorate_app::check(open, commands);
     drop(fs::remove_dir_all(&root));
     replies
 }

@@ -10,19 +10,15 @@
 //! command. Only the code that touches files is generic, and the caller instantiates it.
 
 pub mod clock;
-pub mod conditions;
 pub mod directories;
-pub mod electing;
 mod error;
 pub mod format;
 mod log_dir;
 pub mod migrate;
-pub mod planning;
 pub mod recovery;
 pub mod repair;
 pub mod replay;
 pub mod secrets;
-pub mod stopping;
 
 use std::path::Path;
 

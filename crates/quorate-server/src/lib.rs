@@ -26,7 +26,6 @@ pub mod process;
 mod server;
 pub mod text;
 pub mod uuid;
-mod workload;
 
 pub use config::client::ClientConfig;
 pub use config::client::load_connector;
@@ -43,5 +42,3 @@ pub use quorate_controller::Loggers;
 pub use quorate_controller::Statistics;
 pub use quorate_network::Connector;
 pub use server::Server;
-pub use workload::Workload;
-pub use workload::drive::RunningWorkload;

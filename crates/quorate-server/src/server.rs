@@ -19,8 +19,7 @@ use crate::broker_monitor::Monitor;
 use crate::config::security::weakness_alarm;
 use crate::http::inspector::Inspector;
 use crate::http::{HttpServer, Sources};
-use crate::workload::drive;
-use crate::{Config, Error, ErrorKind, RunningWorkload, Workload, connections, exposure};
+use crate::{Config, Error, ErrorKind, connections, exposure};
 
 /// A running controller.
 #[derive(Debug)]
@@ -141,16 +140,14 @@ impl Server {
         self.statistics.clone()
     }
 
-    /// Appends test records to the real metadata log whenever this node is the active controller,
-    /// and prints their outcomes on stdout.
-    ///
-    /// # Panics
-    /// If called outside a tokio runtime.
-    pub fn start_workload(&self, workload: Workload) -> Result<RunningWorkload, Error> {
-        warn!(
-            "--workload writes test records to the real metadata log; do not use it in production"
-        );
-        drive::start(workload, self.id, self.node.handle().clone(), self.active.clone())
+    /// Returns the node's id.
+    pub fn id(&self) -> NodeId {
+        self.id
+    }
+
+    /// Follows the latest epoch in which this node became the active controller.
+    pub fn activations(&self) -> watch::Receiver<Option<Epoch>> {
+        self.active.clone()
     }
 }
 

@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_core::NodeId;
-use quorate_driver::{CommittedBatch, Leadership, SnapshotReader, SnapshotRecords, StateMachine};
+use quorate_node::raw::{
+    CommittedBatch, Leadership, NodeId, SnapshotReader, SnapshotRecords, StateMachine,
+};
 use quorate_sim::random::Digest;
 use quorate_sim::runner::{Options, run_seeds};
 use quorate_sim::scenarios;

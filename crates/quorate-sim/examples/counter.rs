@@ -1,9 +1,9 @@
 //! An `App` under crashes, partitions and disk faults.
 //!
-//! Run it with `cargo run -p quorate-sim --example counter --profile sim`. A program imports the
-//! same items from `quorate_node::app`, and calls `check` from a test.
+//! Run it with `cargo run -p quorate-sim --example counter --profile sim`. A program
+//! calls `check` from a test.
 
-use quorate_driver::app::{App, Context, Result, Snapshot, SnapshotReader};
+use quorate_node::app::{App, Context, Result, Snapshot, SnapshotReader};
 
 struct Counter(u64);
 

@@ -22,8 +22,8 @@ use std::sync::Arc;
 
 use anyhow::bail;
 use bytes::Bytes;
+use quorate_app::{App, Machine, Proposal, Snapshot, SnapshotReader, Update, Writer};
 use quorate_core::{Epoch, Instant, NodeId};
-use quorate_driver::app::{self, App, Machine, Proposal, Snapshot, SnapshotReader, Update, Writer};
 use quorate_driver::service::{HostConfig, ServiceHost};
 
 pub use self::checked::Checked;
@@ -148,16 +148,16 @@ impl App for Chain {
     type Command = u64;
     type Reply = u64;
 
-    fn apply(&mut self, _: &app::Context, command: u64) -> app::Result<u64> {
+    fn apply(&mut self, _: &quorate_app::Context, command: u64) -> quorate_app::Result<u64> {
         self.0.add(command);
         Ok(self.0.value())
     }
 
-    fn snapshot(&self) -> app::Result<Snapshot> {
+    fn snapshot(&self) -> quorate_app::Result<Snapshot> {
         Ok(Snapshot::new([self.0.value()]))
     }
 
-    fn load(&mut self, from: &mut SnapshotReader<'_>) -> app::Result<()> {
+    fn load(&mut self, from: &mut SnapshotReader<'_>) -> quorate_app::Result<()> {
         self.0 = Digest::resumed(from.read()?);
         Ok(())
     }

@@ -90,6 +90,12 @@ impl From<quorate_offline::Error> for Failure {
     }
 }
 
+impl From<quorate_maintenance::Refusal> for Failure {
+    fn from(refusal: quorate_maintenance::Refusal) -> Failure {
+        Failure::new(refusal.to_string())
+    }
+}
+
 impl From<BackupError> for Failure {
     fn from(error: BackupError) -> Failure {
         let is_directory = matches!(error, BackupError::Storage(_));

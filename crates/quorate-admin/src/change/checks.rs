@@ -1,6 +1,6 @@
 //! The preconditions and safety checks of a voter change.
 
-use quorate_core::wording::term;
+use quorate_core::wording::{join_ids, term};
 use quorate_wire::Uuid;
 use quorate_wire::message::Listener;
 
@@ -8,7 +8,7 @@ use super::{Proposal, VoterChange, joining};
 use crate::ErrorKind::{Rejected, TimedOut, Unsafe};
 use crate::error::printable;
 use crate::quorum::Quorum;
-use crate::{Endpoint, Error, Result, Voters, join_ids};
+use crate::{Endpoint, Error, Result, Voters};
 
 pub(super) enum Verdict {
     Ready(Proposal),

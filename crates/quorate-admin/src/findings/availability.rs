@@ -1,13 +1,13 @@
 //! Voters that are down, and a missing leader, where no other finding explains them.
 
 use quorate_core::repair::EMPTY_VOTER;
-use quorate_core::wording::term;
+use quorate_core::wording::{join_ids, term};
 use quorate_wire::message::DescribedVoter;
 
 use super::links::Links;
 use super::{Finding, FindingKind, Severity};
 use crate::survey::Absence;
-use crate::{Endpoint, Survey, join_ids};
+use crate::{Endpoint, Survey};
 
 pub(super) fn add(links: &Links<'_>, findings: &mut Vec<Finding>) {
     use FindingKind::*;

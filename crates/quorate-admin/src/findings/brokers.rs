@@ -1,10 +1,10 @@
 //! Demotions, early fencings and missing probes, from the active controller's view of the brokers.
 
+use quorate_core::wording::join_ids;
 use quorate_wire::message::{DescribeBrokersResponse, DescribedFencing};
 
 use super::{Finding, FindingKind};
 use crate::error::printable;
-use crate::join_ids;
 
 /// The time for which an early fencing is reported.
 const RECENT_MS: i64 = 3_600_000;

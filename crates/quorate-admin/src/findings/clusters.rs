@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use quorate_core::wording::join_ids;
 use quorate_wire::Uuid;
 use quorate_wire::message::{DescribeReplicaResponse, DescribedVoter};
 
 use super::{Finding, FindingKind, View, is_at};
-use crate::{Survey, join_ids};
+use crate::Survey;
 
 /// Reports the nodes of other clusters. If no cluster has the most nodes, none is blamed.
 pub(super) fn mismatches(survey: &Survey) -> Vec<Finding> {

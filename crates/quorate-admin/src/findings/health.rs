@@ -1,11 +1,11 @@
 //! Offline partitions, fenced and rejected brokers, and suspended retention.
 
+use quorate_core::wording::join_ids;
 use quorate_wire::message::{
     ClusterHealth, DescribedPlan, DescribedRejection as Rejection, PartitionCount,
 };
 
 use super::{Finding, FindingKind, described, format_age, printable, sorted};
-use crate::join_ids;
 
 /// The most brokers that one message names, and the most findings about rejected brokers.
 const MAX_LISTED: usize = 10;

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::wording::term;
+use quorate_core::wording::{join_ids, term};
 use quorate_wire::Uuid;
 use quorate_wire::message::{
     DescribeReplicaResponse, DescribedSetting, DescribedVoter, SharedSettings,
 };
 
 use super::{Finding, FindingKind, is_voter, voters_of};
-use crate::{QuorumDescription, Survey, join_ids};
+use crate::{QuorumDescription, Survey};
 
 /// The keys come from the nodes, so their number needs a bound.
 const MAX_KEYS: usize = 256;

@@ -12,6 +12,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use quorate_core::Instant;
+use quorate_maintenance::plans::{Move, RATE, State, StoredPlan, config_record};
 use quorate_metadata::{BROKER_RESOURCE, Metadata, PartitionId};
 use quorate_wire::Uuid;
 use quorate_wire::codec::MAX_STRING_LEN;
@@ -22,7 +23,6 @@ use self::visit::{History, Surroundings};
 use super::progress::{Progress, Wait};
 use super::readings::Readings;
 use super::space::Claims;
-use super::{Move, RATE, State, StoredPlan, config_record};
 use crate::audit::audit;
 use crate::brokers::Brokers;
 use crate::describe_brokers::count;

@@ -3,28 +3,28 @@
 
 mod job;
 mod losses;
-mod memory;
 
 use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::time::Duration;
 
 use quorate_core::Instant;
+use quorate_maintenance::condition::{Condition, Permission};
+use quorate_maintenance::flags;
+use quorate_maintenance::plans::{Memory, Move, Stage, State, StoredPlan};
+use quorate_maintenance::replicas::is_replica_lost;
 use quorate_metadata::Metadata;
 use quorate_wire::metadata::ConfigRecord;
 use tracing::warn;
 
 use self::job::{Job, Outcome};
 use self::losses::Losses;
-pub use self::memory::Memory;
 use super::executor::Executor;
 use super::readings::Readings;
-use super::{Move, Stage, State, StoredPlan};
 use crate::audit::audit;
-use crate::brokers::{Brokers, Condition, Permission};
-use crate::configs::{flags, min_insync_replicas};
+use crate::brokers::Brokers;
+use crate::configs::min_insync_replicas;
 use crate::health::Judge;
-use crate::partitions::is_replica_lost;
 use crate::turn::Turn;
 
 const INTERVAL: Duration = Duration::from_secs(1);

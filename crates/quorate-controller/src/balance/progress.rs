@@ -3,16 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use quorate_maintenance::condition::Condition;
+use quorate_maintenance::plans::{MAX_RECEIVED, Move, can_finish};
 use quorate_metadata::{Metadata, NO_LEADER, Partition, PartitionId};
 use quorate_wire::message::{DescribedMove, DescribedPlan, DescribedWait};
 
-use super::Move;
-use crate::brokers::Condition;
 use crate::health::partition_name;
 use crate::overview::shorten;
 
-/// The moves that share one receiver's rate.
-const MAX_RECEIVED: u32 = 5;
 /// The moves that one leader feeds. A leader's own throttle would stall them, because its in-sync
 /// followers use up that rate.
 const MAX_SENT: u32 = 10;
@@ -24,16 +22,6 @@ const MAX_LARGEST: usize = 64;
 
 /// The sizes of the largest moves that wait, by receiver.
 pub(super) type Largest = BTreeMap<i32, BTreeSet<(u64, PartitionId)>>;
-
-/// Whether a new replica catches up in reasonable time, if it has the whole rate.
-pub fn can_finish(writes: u64, rate: u64) -> bool {
-    writes <= rate - rate / 4
-}
-
-/// The number of moves with these writes that share one receiver's rate.
-pub fn concurrency(writes: u64, rate: u64) -> u64 {
-    (rate / 2 / writes.max(1)).clamp(1, MAX_RECEIVED.into())
-}
 
 /// The reason why a move does not advance.
 #[derive(Clone, Copy, PartialEq)]

@@ -7,12 +7,12 @@ use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::time::Duration;
 
 use quorate_core::Instant;
+use quorate_maintenance::plans::{
+    Addresses, Attempts, Disks, Listeners, Name, Origin, Reading, Sizes,
+};
 use quorate_wire::message::DescribeLogDirsResponse;
 use tracing::warn;
 
-use super::disks::{Disks, Name};
-use super::reading::{Addresses, Attempts, Listeners, Origin, Reading};
-use super::sizes::Sizes;
 use crate::ControllerConfig;
 use crate::turn::Turn;
 

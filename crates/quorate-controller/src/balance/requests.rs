@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
+use quorate_maintenance::plans::{STATE, State, StoredPlan, is_plan_key};
 use quorate_metadata::{BROKER_RESOURCE, Metadata};
 
-use super::stored::{STATE, State, StoredPlan, is_plan_key};
 use crate::authorizer::{Access, Operation, Resource};
 use crate::error::{ApiError, code};
 

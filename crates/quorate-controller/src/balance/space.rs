@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 
 use quorate_core::Instant;
+use quorate_maintenance::plans::{Disks, Fill, Move, Name, Reading};
 use quorate_metadata::PartitionId;
 
-use super::Move;
-use super::disks::{Disks, Fill, Name};
 use super::progress::{Largest, Wait};
-use super::reading::Reading;
 use super::readings::Readings;
 use crate::describe_brokers::count;
 use crate::turn::Turn;

@@ -2,16 +2,11 @@
 //!
 //! The log holds it as a dynamic config of the broker, which Kafka stores and ignores.
 
-use quorate_metadata::Metadata;
+use quorate_maintenance::flags::is_demoted;
 use tracing::info;
 
 use super::Brokers;
-use crate::configs::flags::DEMOTED;
 use crate::turn::Turn;
-
-pub(crate) fn is_demoted(metadata: &Metadata, broker: i32) -> bool {
-    DEMOTED.is_set(metadata, broker)
-}
 
 impl Brokers {
     /// Starts moving leaderships if a broker's config has demoted or promoted it.

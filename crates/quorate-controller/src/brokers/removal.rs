@@ -13,6 +13,7 @@ mod steps;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use quorate_maintenance::flags::is_demoted;
 use quorate_metadata::{Broker, Metadata, PartitionId, PartitionSet};
 use quorate_wire::Uuid;
 use quorate_wire::message::{BrokerRegistrationRequest, UnregisterBrokerRequest};
@@ -20,7 +21,6 @@ use tracing::{info, warn};
 
 use self::steps::Phase;
 use super::evidence::{Floor, Grounds};
-use super::is_demoted;
 use super::waits::Waits;
 use crate::request::Responder;
 
@@ -59,7 +59,7 @@ pub(crate) struct Removals {
     queue: VecDeque<i32>,
     started: u64,
     pub(crate) demoted: BTreeSet<i32>,
-    /// The active brokers whose condition lacks [`Permission::Lead`](super::Permission::Lead).
+    /// The active brokers whose condition lacks [`Permission::Lead`](quorate_maintenance::condition::Permission::Lead).
     pub(crate) passed_over: BTreeSet<i32>,
     /// The partitions that keep their leader. During a demotion or reassignment, a replica has joined
     /// them at a high watermark that stood still, so it can lack the `acks=1` messages since then.

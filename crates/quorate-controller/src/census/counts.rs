@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_maintenance::replicas::is_replica_lost;
 use quorate_metadata::{
     BROKER_RESOURCE, Metadata, NO_LEADER, Partition, PartitionId, TOPIC_RESOURCE,
 };
@@ -13,7 +14,6 @@ use crate::configs::parse_min_insync_replicas;
 use crate::configs::schema::MIN_INSYNC_REPLICAS;
 use crate::health::{MAX_EXAMPLES, partition_name};
 use crate::overview::shorten;
-use crate::partitions::is_replica_lost;
 
 #[derive(Default)]
 pub(crate) struct Counts {

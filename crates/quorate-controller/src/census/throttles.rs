@@ -3,9 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use quorate_maintenance::plans::{RATE, THROTTLED};
 use quorate_metadata::{BROKER_RESOURCE, Metadata, TOPIC_RESOURCE};
-
-use crate::balance::{RATE, THROTTLED};
 
 const LEADER_RATE: &str = "leader.replication.throttled.rate";
 const LEADER_THROTTLED: &str = "leader.replication.throttled.replicas";

@@ -4,6 +4,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use quorate_maintenance::flags;
+use quorate_maintenance::plans::is_plan_key;
 use quorate_wire::message::{
     AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
@@ -11,9 +13,9 @@ use quorate_wire::message::{
 use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
 
 use super::change::{self, DELETE, Edit, Mode, SET};
+use super::loggers;
 use super::resource::{ResourceType, Target, invalid_request};
 use super::schema::MIN_INSYNC_REPLICAS;
-use super::{flags, loggers};
 use crate::activation::Role;
 use crate::authorizer::{Access, Operation};
 use crate::balance;
@@ -202,12 +204,11 @@ fn authorize<R: Alteration>(
             || (R::REPLACES_ALL && stored.any(|(key, _)| is_selected(key)))
     };
     if changes(|key| {
-        flags::find(key).is_some() || balance::is_plan_key(key) || key.starts_with("quorate.heal.")
+        flags::find(key).is_some() || is_plan_key(key) || key.starts_with("quorate.heal.")
     }) {
         target.authorize(access, Operation::Alter)?;
     }
-    if target.name.is_empty() && turn.requests.authorizer.is_some() && changes(balance::is_plan_key)
-    {
+    if target.name.is_empty() && turn.requests.authorizer.is_some() && changes(is_plan_key) {
         // Exactly the values that would be stored: those of each key's last edit, if that sets it.
         let last: BTreeMap<_, _> = edits.iter().map(|edit| (edit.name, edit)).collect();
         let set = last.into_values().filter(|edit| edit.operation == SET);

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
+use quorate_metadata::values::{parse_bool, trim};
+
 use super::resource::ResourceType;
 use super::values::{self, Invalid, Kind};
 
@@ -110,7 +112,7 @@ impl Entry {
     /// Returns the value as Kafka prints it after parsing.
     pub(super) fn normalize(&self, text: &str) -> String {
         let parsed = match self.value_type {
-            Type::Boolean => values::parse_bool(text).map(|value| value.to_string()),
+            Type::Boolean => parse_bool(text).map(|value| value.to_string()),
             Type::Int | Type::Short | Type::Long => values::parse_int(text).map(|n| n.to_string()),
             Type::Double => values::parse_double(text).map(values::format_double),
             Type::List => {
@@ -120,6 +122,6 @@ impl Entry {
             }
             Type::String | Type::Class | Type::Password => None,
         };
-        parsed.unwrap_or_else(|| values::trim(text).to_owned())
+        parsed.unwrap_or_else(|| trim(text).to_owned())
     }
 }

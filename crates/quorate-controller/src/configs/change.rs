@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::NodeId;
+use quorate_maintenance::flags;
 use quorate_wire::codec::MAX_STRING_LEN;
 
 use super::catalog::{self, Type};
@@ -14,7 +15,7 @@ use super::resource::{
 use super::schema::MIN_INSYNC_REPLICAS;
 use super::validation::check_topic_change;
 use super::values::{Kind, parse_list};
-use super::{client_metrics, flags, groups};
+use super::{client_metrics, groups};
 use crate::error::{ApiError, code};
 use crate::turn::Turn;
 use crate::{balance, hash_order};

@@ -1,10 +1,11 @@
 //! Validation of client metrics subscriptions (KIP-714), with Kafka's messages.
 
+use quorate_metadata::values::trim;
 use regex_syntax::ast::{self, Ast, ClassSetItem, GroupKind, RepetitionKind, RepetitionRange};
 
 use super::catalog;
 use super::resource::{Configs, ResourceType, invalid_config, invalid_request};
-use super::values::{parse_int, parse_list, trim};
+use super::values::{parse_int, parse_list};
 use crate::error::ApiError;
 
 const SELECTORS: [&str; 6] = [

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use quorate_metadata::values::trim;
+
 use super::catalog::{self, Entry};
 use super::node::NodeConfigs;
 use super::resource::{Configs, ResourceType};
-use super::values::{Invalid, Kind, parse_int, parse_list, trim};
+use super::values::{Invalid, Kind, parse_int, parse_list};
 
 pub(super) const ASSIGNOR: &str = "streams.assignor.name";
 const ASSIGNORS: &str = "group.streams.assignors";

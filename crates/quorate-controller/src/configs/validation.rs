@@ -3,9 +3,11 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use quorate_metadata::values::parse_bool;
+
 use super::node::NodeConfigs;
 use super::resource::{ResourceType, invalid_config};
-use super::values::{Invalid, parse_bool, parse_int, parse_list};
+use super::values::{Invalid, parse_int, parse_list};
 use super::{catalog, schema};
 use crate::error::ApiError;
 use crate::turn::Turn;

@@ -2,6 +2,8 @@
 //!
 //! Brokers parse the stored text themselves, so nothing may pass here that Java rejects.
 
+use quorate_metadata::values::{parse_bool, trim};
+
 /// The type of a config, with its allowed values.
 #[derive(Clone, Copy)]
 pub(crate) enum Kind {
@@ -77,11 +79,6 @@ impl Kind {
     }
 }
 
-pub(crate) fn parse_bool(text: &str) -> Option<bool> {
-    let is = |word| trim(text).eq_ignore_ascii_case(word);
-    (is("true") || is("false")).then(|| is("true"))
-}
-
 pub(crate) fn parse_int(text: &str) -> Option<i64> {
     trim(text).parse().ok()
 }
@@ -91,11 +88,6 @@ pub(super) fn parse_list(text: &str) -> impl Iterator<Item = &str> {
     let is_space = |c| matches!(c, ' ' | '\t'..='\r');
     let items = Some(trim(text)).filter(|text| !text.is_empty()).map(|text| text.split(','));
     items.into_iter().flatten().map(move |item| item.trim_matches(is_space))
-}
-
-/// Trims like Java: ASCII control characters and spaces, but no other Unicode white space.
-pub(super) fn trim(text: &str) -> &str {
-    text.trim_matches(|c| c <= ' ')
 }
 
 /// Parses Java's decimal syntax. Differs from Kafka: `NaN` and hexadecimal numbers are rejected.

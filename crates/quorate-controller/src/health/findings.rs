@@ -3,12 +3,13 @@
 //! The symptoms decide whether there is a finding. What is known about the cause only adds advice.
 
 use quorate_core::alarms::AlarmKind;
+use quorate_maintenance::condition::{Condition, Permission};
 use quorate_metadata::Broker;
 use quorate_wire::message::DescribedAlarm;
 
 use super::incidents::{Replicas, lag_timeout};
 use super::{Judge, alarm, format_partitions, partition_name};
-use crate::brokers::{Condition, Impairment, Permission, Veto};
+use crate::brokers::{Impairment, Veto};
 use crate::census::{BrokerCounts, Counts};
 
 const MAX_ALARMS: usize = 100;

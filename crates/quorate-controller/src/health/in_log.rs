@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::Endpoint;
 use quorate_core::alarms::AlarmKind;
+use quorate_maintenance::condition::Condition;
 use quorate_metadata::{Metadata, PartitionSet};
 use quorate_wire::message::ClusterHealth;
 
 use super::{MAX_BROKERS, MAX_EXAMPLES, add_broker, alarm, format_partitions, partition_name};
-use crate::brokers::Condition;
 use crate::census::Counts;
 use crate::describe_brokers::count;
 use crate::overview::shorten;

@@ -1,12 +1,13 @@
 //! Decides the [`Condition`] of each broker. No other code weighs this evidence.
 
 use quorate_core::Instant;
+use quorate_maintenance::condition::{Condition, Permission, select_listed};
 use quorate_metadata::{Broker, Metadata};
 
 use super::RETRY;
 use super::incidents::{Incidents, lag_timeout};
 use crate::ControllerConfig;
-use crate::brokers::{Brokers, Condition, Impairment, Permission, select_listed};
+use crate::brokers::{Brokers, Impairment};
 use crate::census::Census;
 use crate::turn::Turn;
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_metadata::{Metadata, Partition, PartitionId};
-use quorate_wire::Uuid;
+use quorate_maintenance::replicas::is_online;
+use quorate_metadata::{Partition, PartitionId};
 use quorate_wire::message::{
     AssignReplicasToDirsRequest, AssignReplicasToDirsResponse,
     AssignReplicasToDirsResponseDirectory, AssignReplicasToDirsResponsePartition,
@@ -15,25 +15,10 @@ use tracing::warn;
 use super::updater::{Election, Target, Updater};
 use crate::active::Active;
 use crate::error::{ApiError, code};
-use crate::placement::UNASSIGNED_DIRECTORY;
 use crate::turn::Turn;
-
-const MIGRATING: Uuid = Uuid::ZERO;
-pub(super) const LOST: Uuid = Uuid(2u128.to_be_bytes());
 
 /// The limit of one request, which is handled in one event. Brokers send at most 2,250.
 const MAX_ASSIGNMENTS: usize = 10_000;
-
-/// Whether the controller has not been told in which directory a replica is.
-pub(super) fn is_unknown(directory: Uuid) -> bool {
-    matches!(directory, MIGRATING | UNASSIGNED_DIRECTORY)
-}
-
-/// Whether a directory is online according to the directories of a broker's registration.
-pub(super) fn is_online(registered: &[Uuid], directory: Uuid) -> bool {
-    directory != LOST
-        && (is_unknown(directory) || registered.is_empty() || registered.contains(&directory))
-}
 
 /// Records the assignments. A replica that moves to or from an offline directory leaves the ISR and
 /// the ELR.
@@ -127,13 +112,4 @@ fn drops_last_candidate(partition: Partition<'_>, record: &PartitionChangeRecord
     ];
     lists.iter().any(|(old, _)| !old.is_empty())
         && lists.iter().all(|(old, new)| new.as_deref().unwrap_or(old).is_empty())
-}
-
-/// Whether a replica cannot get in sync without an operator: its broker is not registered, or runs
-/// without the replica's log directory.
-pub fn is_replica_lost(metadata: &Metadata, partition: Partition<'_>, replica: i32) -> bool {
-    metadata.broker(replica).is_none_or(|broker| {
-        let directory = partition.directory_of(replica).unwrap_or_default();
-        broker.is_active() && !is_online(broker.directories(), directory)
-    })
 }

@@ -9,6 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_maintenance::replicas::{is_online, is_unknown};
 use quorate_metadata::{
     BROKER_RESOURCE, Metadata, NO_LEADER, Partition, PartitionId, PartitionSet, TOPIC_RESOURCE,
 };
@@ -18,7 +19,6 @@ use quorate_wire::metadata::{
 };
 use tracing::warn;
 
-use super::directories::{is_online, is_unknown};
 use crate::configs::parse_min_insync_replicas;
 use crate::configs::schema::MIN_INSYNC_REPLICAS;
 

@@ -5,18 +5,19 @@ mod ordinary;
 use std::cell::Cell;
 use std::hint::black_box;
 
+use quorate_maintenance::plans;
+use quorate_maintenance::replicas::{LOST, UNASSIGNED_DIRECTORY, is_online, is_unknown};
 use quorate_metadata::{Broker, Partition, PartitionId, PartitionSet, TOPIC_RESOURCE};
 use quorate_wire::Uuid;
 use quorate_wire::metadata::{MetadataRecord, PartitionChangeRecord};
 use tracing::warn;
 
 use super::change::{Change, Rules};
-use super::directories::{LOST, is_online, is_unknown};
 use super::reassignments::{Assignment, without};
 use crate::brokers::{Floor, Removals};
-use crate::placement::{UNASSIGNED_DIRECTORY, default_directory};
+use crate::configs;
+use crate::placement::default_directory;
 use crate::turn::Turn;
-use crate::{balance, configs};
 
 /// The changes that an operation requests, beyond those that broker availability requires.
 #[derive(Clone, Copy, Default)]
@@ -337,7 +338,7 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
     /// in the brokers' files alone, so a plan's moves assume that all old replicas are needed.
     fn possible_min_isr(&self, partition: Partition<'_>, rules: Rules) -> usize {
         let replicas = partition.replicas().len();
-        let is_planned = || balance::State::read(self.turn.latest()) != balance::State::Unknown;
+        let is_planned = || plans::State::read(self.turn.latest()) != plans::State::Unknown;
         match !rules.elr_enabled && partition.is_reassigning() && is_planned() {
             true => rules
                 .min_isr

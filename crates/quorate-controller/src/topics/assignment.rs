@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_maintenance::replicas::is_cordoned;
 use quorate_wire::Uuid;
 use quorate_wire::message::{CreatableTopic, CreatePartitionsTopic};
 use quorate_wire::metadata::{MetadataRecord, PartitionRecord};
@@ -9,7 +10,7 @@ use quorate_wire::metadata::{MetadataRecord, PartitionRecord};
 use crate::ControllerConfig;
 use crate::active::Active;
 use crate::error::{ApiError, code};
-use crate::placement::{Candidate, Placer, default_directory, is_cordoned};
+use crate::placement::{Candidate, Placer, default_directory};
 use crate::turn::{Sink, Turn};
 
 /// The partition count or replication factor that selects the default.

@@ -9,8 +9,8 @@ use std::{io, iter};
 use bytes::Bytes;
 use quorate_admin::download::{Download, SnapshotCursor, Source};
 use quorate_admin::{Admin, QuorumDescription};
+use quorate_app::history;
 use quorate_core::{Endpoint, Epoch, Offset, OffsetAndEpoch};
-use quorate_driver::app::history;
 use quorate_storage::backup::{Reader, Writer};
 use quorate_storage::{RealFs, SnapshotContent, backup as frame};
 use quorate_wire::batch::Batch;
@@ -19,7 +19,7 @@ use quorate_wire::message::Listener;
 use serde_json::{Value, json};
 
 use super::{App, BackupError, LISTENER, Replicated};
-use crate::clock::wall_ms;
+use crate::runtime::clock::wall_ms;
 
 type Result<T> = std::result::Result<T, BackupError>;
 

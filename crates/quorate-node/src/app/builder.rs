@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_app::{LATEST_FORMAT, Machine, Proposal, Scratch, Writer};
 use quorate_core::{Endpoint, Endpoints, ListenerName};
-use quorate_driver::app::{LATEST_FORMAT, Machine, Proposal, Scratch, Writer};
 use quorate_driver::service::Authorizer;
 use quorate_driver::{Directory, OpenError, random_directory_id};
 use quorate_network::{Connector, ListenerSecurity};

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use quorate_admin::ErrorKind;
+use quorate_app::StateError;
 use quorate_core::Endpoint;
 use quorate_driver::OpenError;
-use quorate_driver::app::StateError;
 use quorate_storage::{StorageError, backup};
 
 /// The reason why a directory was not formatted.

@@ -4,10 +4,10 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use quorate_app::Level;
 use quorate_core::message::{ControlRecord, KRaftVersion};
 use quorate_core::voters::{Voter, VoterSet};
 use quorate_core::{DirectoryId, Endpoints, ListenerName, NodeId};
-use quorate_driver::app::Level;
 use quorate_driver::random_directory_id;
 use quorate_rpc::records::control_out;
 use quorate_storage::format::{self, Contents, WriteError};
@@ -16,7 +16,7 @@ use quorate_storage::{LOG_DIR, RealFs, StorageError, reseed};
 
 use super::error::parse_address;
 use super::{FormatError, InvalidAddress, LISTENER};
-use crate::clock::wall_ms;
+use crate::runtime::clock::wall_ms;
 
 /// Prepares the directory of node `node` in the cluster named `cluster`. Call it once, when the
 /// node is created, and finish with a method of [`Format`].

@@ -8,10 +8,10 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_app::Machine;
 use quorate_core::io::ElectionState;
 use quorate_core::message::{ControlRecord, KRaftVersion};
 use quorate_core::{Epoch, Offset, OffsetAndEpoch};
-use quorate_driver::app::Machine;
 use quorate_driver::{Directory, StateMachine as _};
 use quorate_rpc::records::control_out;
 use quorate_storage::{LOG_DIR, RealFs, quorum_state};

@@ -1,18 +1,19 @@
 //! The state that callers, the apply thread and the sender share.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use quorate_app::{Deadlines, Output, Proposal, Update, WriteError, Writer};
 use quorate_core::voters::VoterSet;
 use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch};
-use quorate_driver::app::{Deadlines, Output, Proposal, Update, WriteError, Writer};
 use quorate_driver::driver::StopReason;
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 
 use super::{Status, Stopped};
-use crate::clock::Clock;
+use crate::runtime::clock::Clock;
 
 /// The memory of unfinished writes at which further ones wait.
 const MAX_PENDING_BYTES: u32 = 32 << 20;

@@ -9,11 +9,11 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use quorate_admin::existence::{Mode, decide, survey};
+use quorate_app::history::{Truncation, TruncationError};
 use quorate_core::message::{ControlRecord, KRaftVersion};
 use quorate_core::retired::{RECOVERY_EPOCH_MARGIN, RECOVERY_OFFSET_MARGIN};
 use quorate_core::voters::VoterSet;
 use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch};
-use quorate_driver::app::history::{Truncation, TruncationError};
 use quorate_network::Connector;
 use quorate_rpc::records::control_out;
 use quorate_storage::backup::Reader;
@@ -28,7 +28,7 @@ use super::error::parse_address;
 use super::format::{check_identity, voter};
 use super::survivor::Survivor;
 use super::{Backup, BackupError};
-use crate::clock::wall_ms;
+use crate::runtime::clock::wall_ms;
 
 type Result<T> = std::result::Result<T, BackupError>;
 

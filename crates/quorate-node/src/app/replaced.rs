@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-use quorate_driver::app::{Save, history};
+use quorate_app::{Save, history};
 use quorate_driver::{Directory, SnapshotRecords};
 use quorate_storage::{RealFs, Snapshots};
 

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate_admin::{Admin, VoterChange};
+use quorate_app::{Output, Proposal, SharedState};
 use quorate_core::Offset;
-use quorate_driver::app::{Output, Proposal, SharedState};
 use quorate_wire::message::Listener;
 use tokio::sync::watch;
 
@@ -189,7 +189,7 @@ impl<A: App> Replicated<A> {
 
     /// Ends all writes at once, as a crash would.
     pub(crate) fn abandon_writes(&self) {
-        self.0.link.update(quorate_driver::app::Writer::stop);
+        self.0.link.update(quorate_app::Writer::stop);
     }
 
     /// Returns a future that publishes the node's end. It does not keep the node running.

@@ -6,9 +6,9 @@
 use std::io;
 use std::path::Path;
 
+use quorate_app::history::is_write;
 use quorate_core::config::Config;
 use quorate_core::{DirectoryId, Offset, OffsetAndEpoch, ReplicaKey};
-use quorate_driver::app::history::is_write;
 use quorate_driver::{CommittedBatch, Directory, OpenError};
 use quorate_network::Connector;
 use quorate_storage::{LOG_DIR, RealFs, Snapshots, StorageError, read_log, reseed};

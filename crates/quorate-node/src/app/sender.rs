@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use quorate_app::{Reports, Writer, stamp};
 use quorate_core::config::Config;
 use quorate_core::{Epoch, ListenerName, NodeId};
-use quorate_driver::app::{Reports, Writer, stamp};
 use quorate_driver::service::Context;
 use quorate_driver::{LeaderToken, Leadership, Outcome};
 use quorate_network::{Client, Connector};
@@ -16,8 +16,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::link::Link;
 use super::pace::Pace;
-use crate::clock::Clock;
 use crate::raw::{Handle, Node};
+use crate::runtime::clock::Clock;
 
 const BACKOFF: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);

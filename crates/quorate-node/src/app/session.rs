@@ -3,7 +3,7 @@
 use std::borrow::Borrow;
 use std::fmt;
 
-use quorate_driver::app::{Output, Proposal};
+use quorate_app::{Output, Proposal};
 
 use super::{App, Replicated, SessionId, WriteError, Written};
 

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_controller::balance::{self, StoredPlan};
 use quorate_core::message::{ControlRecord, KRaftVersion};
 use quorate_core::retired::{RECOVERY_EPOCH_MARGIN, RECOVERY_OFFSET_MARGIN};
 use quorate_core::voters::VoterSet;
 use quorate_core::{Endpoint, Epoch, ListenerName, NodeId};
+use quorate_maintenance::plans;
+use quorate_maintenance::plans::StoredPlan;
 use quorate_metadata::{BROKER_RESOURCE, Metadata, TOPIC_RESOURCE, encode_record};
 use quorate_rpc::records::control_out;
 use quorate_server::{split_host_port, uuid};
@@ -377,7 +378,7 @@ fn cluster_records(
         MetadataRecord::RegisterBroker(fenced)
     }));
     if StoredPlan::read(metadata).is_some() {
-        records.push(MetadataRecord::Config(balance::State::Recovered.record()));
+        records.push(MetadataRecord::Config(plans::State::Recovered.record()));
         changes.push("the plan of partition moves is paused; run `quorate moves cancel` once all brokers are back".to_owned());
     }
     // The new controllers register themselves. A lost one would block feature upgrades.

@@ -3,8 +3,8 @@
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
+use quorate_app::{App, Codec, Context, Result, Snapshot, SnapshotReader};
 use quorate_core::Offset;
-use quorate_driver::app::{App, Codec, Context, Result, Snapshot, SnapshotReader};
 
 use crate::random::Digest;
 

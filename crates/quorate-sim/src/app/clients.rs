@@ -8,12 +8,12 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{Epoch, Instant};
-use quorate_driver::StateMachine as _;
-use quorate_driver::app::{
+use quorate_app::{
     App, Level, Machine, Output, Proposal, Reports, SessionId, SharedState, Update, WriteError,
     Writer,
 };
+use quorate_core::{Epoch, Instant};
+use quorate_driver::StateMachine as _;
 use quorate_driver::service::{HostConfig, ReplyId, ServiceHost, ServiceInput};
 use quorate_rpc::ApiKey;
 use quorate_rpc::client::decode_answer;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_app::{App, Context, Result, Snapshot, SnapshotReader};
 use quorate_core::Offset;
-use quorate_driver::app::{App, Context, Result, Snapshot, SnapshotReader};
 
 use super::Apps;
 use crate::checkers::ensure;

@@ -1,7 +1,7 @@
 //! The reports of versions and digests, which here reach the leader without a network.
 
+use quorate_app::Reports;
 use quorate_core::{Instant, NodeId};
-use quorate_driver::app::Reports;
 
 /// Runs one round, and queues the leader's records. Returns whether there are any.
 ///

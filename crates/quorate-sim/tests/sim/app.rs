@@ -1,6 +1,6 @@
 //! The scenario of the typed API passes, and finds the faults of an application.
 
-use quorate_driver::app::{App, Context, Result, Snapshot, SnapshotReader};
+use quorate_app::{App, Context, Result, Snapshot, SnapshotReader};
 use quorate_sim::app::{Chain, SCENARIO, check};
 
 #[test]

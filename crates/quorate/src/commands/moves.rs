@@ -13,7 +13,7 @@ pub(crate) mod tasks;
 
 use std::io::Write;
 
-use quorate_controller::balance::{RATE, State, config_record};
+use quorate_maintenance::plans::{RATE, State, config_record};
 use quorate_metadata::BROKER_RESOURCE;
 use quorate_offline::clock::now_ms;
 

@@ -7,13 +7,16 @@ mod queue;
 mod repeats;
 pub(crate) mod signals;
 mod state_dump;
+mod workload;
 
 use std::path::PathBuf;
 
 use quorate_node::raw::StopReason;
 use quorate_server::process::{BRIDGE_VARIABLE, bridge_jar};
-use quorate_server::{Config, Server, Workload};
+use quorate_server::{Config, Server};
 use tracing::{info, warn};
+
+use self::workload::Workload;
 
 pub(crate) use self::levels::ALWAYS;
 use self::levels::Levels;
@@ -176,7 +179,8 @@ async fn serve(
     if let Some(file) = &args.counts_file {
         tokio::spawn(counts::publish(file.clone(), server.statistics()));
     }
-    let work = args.workload.map(|workload| server.start_workload(workload)).transpose()?;
+    let work =
+        args.workload.map(|workload| workload::drive::start(workload, &server)).transpose()?;
     let node = server.node();
     let reason = tokio::select! {
         name = stop_signals.next() => {

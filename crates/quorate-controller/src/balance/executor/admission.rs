@@ -1,10 +1,11 @@
 //! Gives a pending move its turn, and starts it once its throttle and its directories are in place.
 
+use quorate_maintenance::condition::Permission;
+use quorate_maintenance::plans::{Reading, StoredPlan, can_finish, is_throttled};
+
 use super::visit::{Outcome, Visit};
 use super::{Executor, MAX_CHANGES, Phase};
-use crate::balance::progress::{Wait, can_finish};
-use crate::balance::{Reading, StoredPlan, stored};
-use crate::brokers::Permission;
+use crate::balance::progress::Wait;
 use crate::partitions::Updater;
 use crate::turn::Turn;
 
@@ -49,7 +50,7 @@ impl Executor {
             return Err(Wait::Turn);
         }
         let has_directories = self.claims.is_ready(turn, readings, planned)?;
-        if !stored::is_throttled(turn.latest(), topic, planned) {
+        if !is_throttled(turn.latest(), topic, planned) {
             // A list that was written, and still lacks the move, has reached the length of a config.
             let is_full = !self.outdated.contains(&planned.id.topic);
             return Ok(Outcome { is_active: true, wait: is_full.then_some(Wait::Throttle) });

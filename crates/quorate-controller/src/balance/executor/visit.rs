@@ -3,18 +3,20 @@
 use std::time::Duration;
 
 use quorate_core::Instant;
+use quorate_maintenance::condition::Permission;
+use quorate_maintenance::flags;
+use quorate_maintenance::plans::{Move, Reading, Stage, State};
+use quorate_maintenance::replicas::{is_cordoned, is_replica_lost};
 use quorate_metadata::{Metadata, NO_LEADER, Partition};
 
 use super::{Executor, MAX_CHANGES, Phase};
 use crate::audit::audit;
 use crate::balance::progress::Wait;
 use crate::balance::readings::Readings;
-use crate::balance::{Move, Reading, Stage, State};
-use crate::brokers::{Brokers, Permission};
-use crate::configs::{flags, min_insync_replicas};
+use crate::brokers::Brokers;
+use crate::configs::min_insync_replicas;
 use crate::health::Judge;
-use crate::partitions::{Updater, is_replica_lost};
-use crate::placement::is_cordoned;
+use crate::partitions::Updater;
 use crate::turn::Turn;
 
 /// Brokers delete a removed replica after `file.delete.delay.ms`, by default a minute.

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::time::Duration;
 
+use quorate_maintenance::plans::Reading;
+
 use super::Executor;
 use super::admission::may_receive_unread;
 use super::visit::{MAX_REVERTS, Outcome, Visit};
-use crate::balance::Reading;
 use crate::configs::min_insync_replicas;
 use crate::partitions::Updater;
 use crate::placement::default_directory;

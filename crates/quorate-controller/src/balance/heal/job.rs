@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_balance::{BrokerState, Error, Layout, Partition};
+use quorate_maintenance::condition::Condition;
+use quorate_maintenance::plans::{
+    Drain, Fill, Kind, PlanError, Selection, Sizes, Stage, StoredPlan, capacity_for, hold, layout,
+};
 use quorate_metadata::{Metadata, NO_LEADER, PartitionId};
-
-use super::memory::Drain;
-use crate::balance::sizes::capacity_for;
-use crate::balance::{Fill, Kind, PlanError, Selection, Sizes, Stage, StoredPlan, hold, layout};
-use crate::brokers::Condition;
 
 /// A plan, or the words for why there is none.
 pub(super) type Outcome = Result<StoredPlan, String>;

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::Instant;
+use quorate_maintenance::condition::Condition;
 use quorate_metadata::Broker;
 
 use crate::balance::executor::Executor;
-use crate::brokers::{Brokers, Condition};
+use crate::brokers::Brokers;
 use crate::health::Judge;
 use crate::turn::Turn;
 

@@ -282,7 +282,7 @@ fn a_plan_needs_the_permissions_of_its_moves_and_throttles() {
         }));
         assert_eq!(user("app").call(&mut h, &store).responses[0].error_code, code);
         assert_eq!(h.call(&store).responses[0].error_code, 0);
-        let pause = request(&[quorate_controller::balance::State::Paused.record()]);
+        let pause = request(&[quorate_maintenance::plans::State::Paused.record()]);
         assert_eq!(user("app").call(&mut h, &pause).responses[0].error_code, code);
     }
 }

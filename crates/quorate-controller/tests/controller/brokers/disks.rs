@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use quorate_balance::Layout;
 use quorate_controller::ControllerConfig;
-use quorate_controller::balance::planner::Layout;
-use quorate_controller::balance::{Disks, Kind, Sizes, State, StoredPlan, layout};
+use quorate_maintenance::plans::{Disks, Kind, Sizes, State, StoredPlan, layout};
 use quorate_wire::message::*;
 
 use super::cluster::*;

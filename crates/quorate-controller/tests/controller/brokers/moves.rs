@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_controller::balance::planner::{Layout, Move, Plan};
-use quorate_controller::balance::{
-    Kind, RATE, State, StoredPlan, THROTTLED, config_record, layout,
-};
+use quorate_balance::{Layout, Move, Plan};
+use quorate_maintenance::plans::{Kind, RATE, State, StoredPlan, THROTTLED, config_record, layout};
 use quorate_metadata::{Metadata, PartitionSet};
 use quorate_wire::message::*;
 use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
@@ -376,7 +374,7 @@ fn a_restored_minimum_reverts_the_moves_that_it_blocks() {
 fn store_drain(c: &mut Cluster, id: i32) {
     c.set(&edits(4, &id.to_string(), &["quorate.draining=true"]));
     let layout = Layout { repair_only: true, ..layout(c.latest(), &[]) };
-    let plan = quorate_controller::balance::planner::plan(&layout).unwrap();
+    let plan = quorate_balance::plan(&layout).unwrap();
     c.set(&request(&StoredPlan::new(c.latest(), &layout, &plan, Kind::Drain, 1).store(
         c.latest(),
         7777,

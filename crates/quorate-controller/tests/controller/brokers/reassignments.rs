@@ -1,5 +1,5 @@
-use quorate_controller::balance::State;
 use quorate_core::message::code::*;
+use quorate_maintenance::plans::State;
 use quorate_wire::message::{
     ElectLeadersRequest, ListPartitionReassignmentsRequest, ListPartitionReassignmentsTopics,
 };

@@ -2,8 +2,8 @@
 
 use std::sync::mpsc::channel;
 
-use quorate_controller::balance::layout;
-use quorate_controller::format_registered;
+use quorate_maintenance::condition::format_registered;
+use quorate_maintenance::plans::layout;
 use quorate_wire::metadata::{MetadataRecord, RegisterBrokerRecord};
 
 use super::cluster::*;

@@ -2,9 +2,9 @@
 
 use std::io;
 
+use quorate_app::Machine;
 use quorate_core::{Offset, OffsetAndEpoch};
 use quorate_driver::StateMachine as _;
-use quorate_driver::app::Machine;
 use quorate_storage::{RealFs, format};
 
 use super::{Recovered, Recovery, Result, STAGED_FILE};

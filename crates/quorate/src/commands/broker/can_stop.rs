@@ -3,14 +3,15 @@
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use quorate_admin::{Admin, ErrorKind, block_on, join_ids, log_dirs};
-use quorate_metadata::Metadata;
-use quorate_offline::conditions::awaited_heartbeats;
-use quorate_offline::replay::quorum::Mirror;
-use quorate_offline::stopping::decision::{
+use quorate_admin::{Admin, ErrorKind, block_on, log_dirs};
+use quorate_core::wording::join_ids;
+use quorate_maintenance::stopping::decision::{
     Decision, Evidence, Examination, Question, Silences, examine,
 };
-use quorate_offline::stopping::{Impact, Partitions, QuorumLoss};
+use quorate_maintenance::stopping::{Impact, Partitions, QuorumLoss};
+use quorate_maintenance::unfit::awaited_heartbeats;
+use quorate_metadata::Metadata;
+use quorate_offline::replay::quorum::Mirror;
 use serde_json::json;
 
 use crate::client::{Brokers, Controllers, Prefer};
@@ -204,7 +205,9 @@ impl Examiner<'_> {
             }
         };
         self.silences.record(self.started.elapsed(), metadata, &silent);
-        Ok(QuorumLoss::of(&voters, &self.args.ids, &silent))
+        let all = Vec::from_iter(voters.ids());
+        let live = Vec::from_iter(voters.live_ids());
+        Ok(QuorumLoss::of(&all, &live, &self.args.ids, &silent))
     }
 
     /// Asks the brokers for the minimum ISR in their files, once, and only if a partition needs it.

@@ -37,7 +37,7 @@ pub(super) struct Args {
 
 pub(super) fn check_registered(metadata: &Metadata, ids: &[i32]) -> Result<(), Failure> {
     let Some(id) = ids.iter().find(|id| metadata.broker(**id).is_none()) else { return Ok(()) };
-    let known = quorate_controller::format_registered(metadata);
+    let known = quorate_maintenance::condition::format_registered(metadata);
     Err(Failure::new(format!("broker {id} is not registered"))
         .next(format!("the registered brokers are: {known}")))
 }

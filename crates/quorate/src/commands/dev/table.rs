@@ -38,7 +38,7 @@ pub(super) fn lines(snapshot: &Snapshot, events: &[String], width: usize) -> Vec
     ];
     lines.extend(snapshot.nodes.iter().map(line));
     lines.push(snapshot.nodes.iter().find_map(|row| row.next_step.clone()).unwrap_or_default());
-    let ids = quorate_admin::join_ids(snapshot.nodes.iter().map(|row| row.node_id));
+    let ids = quorate_core::wording::join_ids(snapshot.nodes.iter().map(|row| row.node_id));
     lines.push(format!("{ids}: kill -9 that node, or start it again   q: quit"));
     lines.extend(snapshot.brokers.iter().flat_map(|it| broker_lines(it, events)));
     // A node's exit message can hold any text. Each printable ASCII character takes one column.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_admin::{Connection, Connector, Endpoint, block_on, log_dirs};
-use quorate_controller::balance::Addresses;
+use quorate_maintenance::plans::Addresses;
 use quorate_metadata::Metadata;
 
 use crate::client::Brokers;

@@ -4,11 +4,12 @@ use std::time::{Duration, Instant};
 
 use quorate_admin::log_ends::Name;
 use quorate_admin::{Admin, Connector, Endpoint, block_on, log_dirs};
-use quorate_controller::balance::{Memory, Stage, State, StoredPlan};
 use quorate_core::message::ErrorCode;
+use quorate_maintenance::condition::Permission;
+use quorate_maintenance::electing::name;
+use quorate_maintenance::plans::{Memory, Stage, State, StoredPlan};
+use quorate_maintenance::unfit::{Unfit, awaited_heartbeats};
 use quorate_metadata::Metadata;
-use quorate_offline::conditions::{Unfit, awaited_heartbeats};
-use quorate_offline::electing::name;
 use quorate_offline::replay::quorum::Mirror;
 use quorate_wire::message::{
     AlterPartitionReassignmentsRequest, DescribedPlan, ElectLeadersRequest, ElectLeadersTopic,
@@ -139,8 +140,7 @@ impl Cluster {
         let mut is_reported = false;
         loop {
             let view = read_view(&self.admin)?;
-            let unfit =
-                Unfit::new(view.as_ref(), metadata, quorate_controller::Permission::Receive);
+            let unfit = Unfit::new(view.as_ref(), metadata, Permission::Receive);
             let undecided = unfit.undecided();
             if undecided.is_empty() || started.elapsed() >= self.timeout {
                 return Ok(unfit);

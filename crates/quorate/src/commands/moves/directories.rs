@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use quorate_admin::join_ids;
-use quorate_controller::balance::{Disks, Name, StoredPlan, can_finish, config_record};
+use quorate_core::wording::join_ids;
+use quorate_maintenance::planning::copying::{Obstacle, Progress, Step};
+use quorate_maintenance::planning::directories::{Shift, Shifts};
+use quorate_maintenance::planning::risks::too_busy;
+use quorate_maintenance::plans::{Disks, Name, StoredPlan, can_finish, config_record};
 use quorate_metadata::{BROKER_RESOURCE, Metadata};
-use quorate_offline::planning::copying::{Obstacle, Progress, Step};
-use quorate_offline::planning::directories::{Shift, Shifts};
-use quorate_offline::planning::risks::too_busy;
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;

@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 
-use quorate_admin::log_ends::{self, LogEnd, Name};
-use quorate_admin::{ErrorKind, block_on, join_ids};
-use quorate_controller::balance::Reading;
+use quorate_admin::log_ends::{self, Name, Refusal, Reported};
+use quorate_admin::{ErrorKind, block_on};
+use quorate_core::message::ErrorCode;
+use quorate_core::wording::join_ids;
+use quorate_maintenance::electing::{Election, LogEnd, name};
+use quorate_maintenance::plans::Reading;
 use quorate_metadata::{Metadata, NO_LEADER, PartitionSet};
-use quorate_offline::electing::{Election, classify, name};
 use serde_json::json;
 
 use super::brokers::BrokerClient;
@@ -226,4 +228,40 @@ fn print(all: &[Election], out: &mut dyn Write) -> Result<(), Failure> {
         say(out, "It truncates the other copies, also those that return later.")?;
     }
     if all.is_empty() { say(out, "no partition is offline") } else { Ok(()) }
+}
+
+/// Decides whether waiting can help against a broker's refusal. `docs/operating/maintenance.md`
+/// lists the errors that these requests can return.
+fn classify(result: Reported<log_ends::LogEnd>) -> Reading<LogEnd> {
+    const CORRUPT_MESSAGE: ErrorCode = ErrorCode(2);
+    match result {
+        Ok(end) => Reading::Known(LogEnd { epoch: end.epoch, offset: end.offset }),
+        Err(Refusal::Error(ErrorCode::KAFKA_STORAGE_ERROR)) => {
+            Reading::Unreadable(format!("{}: its directory has failed", ErrorCode::KAFKA_STORAGE_ERROR))
+        }
+        Err(Refusal::Error(CORRUPT_MESSAGE)) => Reading::Unreadable("its log is corrupt".to_owned()),
+        // The broker has not applied the metadata yet, or the error says nothing about the copy.
+        Err(Refusal::Error(code)) => Reading::Unavailable(code.to_string()),
+        Err(Refusal::Incomplete) => Reading::Unavailable("the broker has omitted it".to_owned()),
+        Err(Refusal::Throttled) => Reading::Unavailable(
+            "a quota throttles the command; raise consumer_byte_rate or request_percentage for its \
+             user or client id"
+                .to_owned(),
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_failed_directory_or_a_corrupt_log_is_permanent() {
+        let is_permanent =
+            |code| matches!(classify(Err(Refusal::Error(ErrorCode(code)))), Reading::Unreadable(_));
+        assert_eq!(Vec::from_iter((-1..140).filter(|code| is_permanent(*code))), [2, 56]);
+        for refusal in [Refusal::Throttled, Refusal::Incomplete] {
+            assert!(matches!(classify(Err(refusal)), Reading::Unavailable(_)));
+        }
+    }
 }

@@ -5,14 +5,14 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, Read as _, Write};
 use std::path::{Path, PathBuf};
 
-use quorate_admin::join_ids;
-use quorate_controller::balance::planner::{BrokerState, Layout, MAX_LAYOUT_BYTES, Plan};
-use quorate_controller::balance::{
-    DEFAULT_RATE, DRAINING, Placements, Sizes, StoredPlan, arrivals, config_record, hold,
+use quorate_balance::{BrokerState, Layout, MAX_LAYOUT_BYTES, Plan};
+use quorate_core::wording::join_ids;
+use quorate_maintenance::flags::{DRAINING, is_demoted};
+use quorate_maintenance::planning::{Task, risks};
+use quorate_maintenance::plans::{
+    DEFAULT_RATE, Placements, Sizes, StoredPlan, arrivals, config_record, hold,
 };
 use quorate_metadata::{BROKER_RESOURCE, Metadata, NO_LEADER};
-use quorate_offline::electing::is_demoted;
-use quorate_offline::planning::{Task, risks};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
@@ -123,7 +123,7 @@ impl Options {
 
         let drained = metadata.brokers().map(|it| it.id()).filter(|id| task.drained().contains(id));
         let mark = |id: i32| {
-            config_record(BROKER_RESOURCE, &id.to_string(), DRAINING, Some("true".to_owned()))
+            config_record(BROKER_RESOURCE, &id.to_string(), DRAINING.key, Some("true".to_owned()))
         };
         let mut records: Vec<_> = drained.map(mark).collect();
         let mut stored = StoredPlan::new(

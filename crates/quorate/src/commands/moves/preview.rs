@@ -3,9 +3,9 @@
 use std::io::Write;
 
 use quorate_admin::format_age;
-use quorate_controller::balance::arrivals;
-use quorate_controller::balance::planner::{BrokerState, Layout, Plan};
-use quorate_offline::planning::risks::{expected_seconds, full_brokers};
+use quorate_balance::{BrokerState, Layout, Plan};
+use quorate_maintenance::planning::risks::{expected_seconds, full_brokers};
+use quorate_maintenance::plans::arrivals;
 use serde_json::{Value, json};
 
 use super::planning::Options;

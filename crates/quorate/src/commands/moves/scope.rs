@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use glob::Pattern;
-use quorate_controller::balance::planner::Layout;
+use quorate_balance::Layout;
 
 use crate::failure::Failure;
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_admin::{block_on, log_dirs};
-use quorate_controller::balance::{Attempts, Disks, Name, Origin, READ_TIMEOUT, Reading, Sizes};
 use quorate_core::Instant;
 use quorate_core::message::ErrorCode;
+use quorate_maintenance::plans::{Attempts, Disks, Name, Origin, READ_TIMEOUT, Reading, Sizes};
 use quorate_metadata::Metadata;
 use quorate_wire::message::DescribeLogDirsResponse;
 

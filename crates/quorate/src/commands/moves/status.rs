@@ -4,8 +4,9 @@ use std::io::{self, IsTerminal as _, Write};
 use std::thread::sleep;
 use std::time::Duration;
 
-use quorate_admin::{format_age, join_ids};
-use quorate_controller::balance::{Sizes, Stage, StoredPlan};
+use quorate_admin::format_age;
+use quorate_core::wording::join_ids;
+use quorate_maintenance::plans::{Sizes, Stage, StoredPlan};
 use quorate_metadata::Metadata;
 use quorate_server::plan_as_json;
 use quorate_wire::message::{DescribedMove, DescribedPlan};

@@ -4,9 +4,10 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use quorate_admin::Admin;
-use quorate_controller::balance::{DRAINING, config_record};
+use quorate_maintenance::flags::DRAINING;
+use quorate_maintenance::planning::Task;
+use quorate_maintenance::plans::config_record;
 use quorate_metadata::BROKER_RESOURCE;
-use quorate_offline::planning::Task;
 use serde_json::json;
 
 use super::planning::Options;
@@ -97,7 +98,7 @@ pub(crate) fn undrain(
 ) -> Result<(), Failure> {
     super::cluster::alter(
         admin,
-        &[config_record(BROKER_RESOURCE, &id.to_string(), DRAINING, None)],
+        &[config_record(BROKER_RESOURCE, &id.to_string(), DRAINING.key, None)],
         false,
     )?;
     if is_json {

@@ -2,7 +2,8 @@
 
 use std::io::Write;
 
-use quorate_admin::{QuorumDescription, Survey, join_ids};
+use quorate_admin::{QuorumDescription, Survey};
+use quorate_core::wording::join_ids;
 use quorate_wire::Uuid;
 use quorate_wire::message::{DescribeReplicaResponse, DescribedPool, DescribedVoter};
 use serde::Serialize;

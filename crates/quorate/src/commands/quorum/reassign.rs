@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 use std::io::Write;
 
-use quorate_admin::{Cancellation, block_on, join_ids};
+use quorate_admin::{Cancellation, block_on};
 use quorate_core::reassignment::Step;
+use quorate_core::wording::join_ids;
 use serde_json::{Value, json};
 
 use super::balance::{table, voters_json};
 use super::brokers;
-use crate::client::Bootstrap;
+use crate::client::{self, Bootstrap};
 use crate::failure::Failure;
-use crate::{client, say};
+use crate::say;
 
 /// Changes the voters to a target set, one voter at a time.
 ///

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_offline::stopping::{Affected, Impact};
+use quorate_maintenance::stopping::{Affected, Impact};
 
 use super::truth::BrokerTruth;
 use super::{APPROVALS, Run};

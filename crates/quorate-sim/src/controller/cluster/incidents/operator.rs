@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use quorate_offline::stopping::decision::{Decision, Evidence, Question, Silences, examine};
+use quorate_maintenance::stopping::decision::{Decision, Evidence, Question, Silences, examine};
 use quorate_wire::message::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
     DescribeBrokersResponse,

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_controller::Permission;
-use quorate_controller::balance::{DRAINING, Disks, Sizes, StoredPlan, config_record};
-use quorate_offline::conditions::Unfit;
-use quorate_offline::planning;
+use quorate_maintenance::condition::Permission;
+use quorate_maintenance::flags::DRAINING;
+use quorate_maintenance::planning;
+use quorate_maintenance::plans::{Disks, Sizes, StoredPlan, config_record};
+use quorate_maintenance::unfit::Unfit;
 use quorate_wire::message::{
     DescribeBrokersResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResource,
     IncrementalAlterableConfig,
@@ -128,7 +129,7 @@ pub(super) fn draining(id: i32, is_draining: bool) -> ConfigRecord {
     config_record(
         BROKER_RESOURCE,
         &id.to_string(),
-        DRAINING,
+        DRAINING.key,
         is_draining.then(|| "true".to_owned()),
     )
 }

@@ -2,7 +2,8 @@
 //! operator's step, the verdict is clean.
 
 use quorate_admin::FindingKind;
-use quorate_controller::balance::{DRAINING, State, StoredPlan};
+use quorate_maintenance::flags::DRAINING;
+use quorate_maintenance::plans::{State, StoredPlan};
 
 use super::plans::draining;
 use super::{REST, Run};
@@ -45,7 +46,7 @@ impl Cluster {
         }
         let metadata = run.mirror.committed();
         let is_draining =
-            |id: &i32| metadata.config(BROKER_RESOURCE, &id.to_string(), DRAINING).is_some();
+            |id: &i32| metadata.config(BROKER_RESOURCE, &id.to_string(), DRAINING.key).is_some();
         let drained = self.brokers.iter().map(|broker| broker.id).filter(is_draining);
         let mut records = Vec::from_iter(drained.map(|id| draining(id, false)));
         if StoredPlan::read(&metadata).is_some() && State::read(&metadata) != State::Cancelled {

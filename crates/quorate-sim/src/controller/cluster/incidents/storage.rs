@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use quorate_controller::Controller;
-use quorate_controller::balance::{Inquiry, Name};
+use quorate_controller::balance::Inquiry;
+use quorate_maintenance::plans::Name;
 use quorate_wire::Uuid;
 use quorate_wire::message::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
