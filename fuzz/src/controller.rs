@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_controller::{Controller, ControllerConfig};
+use quorate_controller::{Controller, ControllerConfig, Hooks};
 use quorate_core::{Endpoints, Epoch, Instant, ListenerName, NodeId};
 use quorate_driver::service::{
     CallError, HostConfig, ReplyId, RequestContext, ServiceAction, ServiceHost, ServiceInput,
@@ -89,8 +89,11 @@ impl Quorum {
             config.set(key, value).expect("a valid setting");
         }
         let mut quorum = Quorum {
-            host: ServiceHost::new(Controller::new(config.clone()), HostConfig::new([7; 32])),
-            standby: Controller::new(config),
+            host: ServiceHost::new(
+                Controller::new(config.clone(), Hooks::default()),
+                HostConfig::new([7; 32]),
+            ),
+            standby: Controller::new(config, Hooks::default()),
             now: Instant::default(),
             end: 0,
         };

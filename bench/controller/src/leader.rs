@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use quorate_controller::{Controller, ControllerConfig};
+use quorate_controller::{Controller, ControllerConfig, Hooks};
 use quorate_core::{Endpoint, Epoch, Instant, ListenerName, NodeId};
 use quorate_driver::service::{
     HostConfig, ReplyId, RequestContext, ServiceAction, ServiceHost, ServiceInput, ServiceRequest,
@@ -32,7 +32,7 @@ pub(crate) struct Leader {
 /// Creates a standby controller with the default settings.
 pub(crate) fn controller() -> Controller {
     let endpoints = [(ListenerName::new(LISTENER), Endpoint::new("127.0.0.1", 9093))];
-    Controller::new(ControllerConfig::new(NODE, CLUSTER_ID, endpoints.into()))
+    Controller::new(ControllerConfig::new(NODE, CLUSTER_ID, endpoints.into()), Hooks::default())
 }
 
 impl Leader {

@@ -10,13 +10,13 @@ mod evidence;
 mod heartbeat;
 mod impaired;
 mod offsets;
+pub(crate) mod producer_ids;
 mod progress;
 mod registration;
 mod removal;
 mod sessions;
 mod state;
 mod waits;
-mod workload;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -24,8 +24,9 @@ use std::time::Duration;
 
 use quorate_core::{Instant, Offset, RateLimit};
 use quorate_driver::service::Ticket;
-use quorate_maintenance::condition::Permission;
-use quorate_metadata::{Broker, Metadata};
+use quorate_maintenance::condition::{Condition, Permission};
+use quorate_maintenance::flags::DRAINING;
+use quorate_metadata::{BROKER_RESOURCE, Broker, Metadata};
 use quorate_wire::metadata::{BrokerRegistrationChangeRecord, MetadataRecord};
 use tracing::{error, info};
 
@@ -36,20 +37,23 @@ pub(crate) use self::heartbeat::heartbeat;
 use self::impaired::Impairments;
 pub(crate) use self::impaired::{Impairment, Veto};
 use self::offsets::Offsets;
+pub(crate) use self::progress::lag_timeout;
 pub(crate) use self::registration::{register, unregister};
 use self::removal::FenceReason;
 pub(crate) use self::removal::Removals;
 use self::sessions::Sessions;
-pub(crate) use self::workload::Workload;
-use crate::error::{ApiError, code};
-use crate::health::Judge;
 use crate::partitions::{PendingAlteration, PendingElection, Replaced, Sweeps};
 use crate::turn::Turn;
+use crate::turn::error::{ApiError, code};
+use crate::turn::workload::Workload;
 
 /// The pause after a step whose records could not be appended.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The shortest time between two rankings of the brokers. Each visits all that run.
 const RANKING_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Returns the condition of each of the [`Brokers::candidates`]. A higher layer decides them.
+pub(crate) type Ranking<'a> = &'a dyn Fn(&Turn<'_, '_>, &Brokers) -> Vec<(i32, Condition)>;
 
 /// The soft state of brokers and their partitions.
 pub(crate) struct Brokers {
@@ -63,6 +67,8 @@ pub(crate) struct Brokers {
     next_ranking: Instant,
     /// The epoch in which each broker last got permission to shut down, and the time.
     stopped: BTreeMap<i32, (i64, Instant)>,
+    /// The brokers that get no new replicas.
+    draining: BTreeSet<i32>,
     offsets: Offsets,
     removals: Removals,
     sweeps: Sweeps,
@@ -89,6 +95,8 @@ impl Brokers {
     /// Starts a session for each unfenced broker and resumes the previous leader's work.
     pub(crate) fn new(turn: &mut Turn<'_, '_>) -> Brokers {
         turn.requests.workload = Workload::default();
+        let configured = turn.latest().config_resources(BROKER_RESOURCE).flat_map(str::parse);
+        let draining = configured.filter(|id| DRAINING.is_set(turn.latest(), *id)).collect();
         let mut brokers = Brokers {
             sessions: Sessions::new(turn),
             detector: Detector::new(turn),
@@ -97,6 +105,7 @@ impl Brokers {
             inherited_end: turn.committed_end(),
             next_ranking: turn.now(),
             stopped: BTreeMap::new(),
+            draining,
             offsets: Offsets::new(turn.next_offset()),
             removals: Removals::new(turn.latest()),
             sweeps: Sweeps::new(turn),
@@ -154,7 +163,7 @@ impl Brokers {
 
     /// Starts fencing the brokers that have failed or whose sessions have expired, then runs one
     /// step.
-    pub(crate) fn on_tick(&mut self, turn: &mut Turn<'_, '_>) {
+    pub(crate) fn on_tick(&mut self, turn: &mut Turn<'_, '_>, ranking: Ranking<'_>) {
         let now = turn.now();
         for id in self.sessions.expire(now) {
             self.detector.on_session_ended(id);
@@ -163,7 +172,7 @@ impl Brokers {
             }
         }
         self.detector.check(turn, &self.sessions, &mut self.removals);
-        self.update_ranking(turn);
+        self.update_ranking(turn, ranking);
         let is_due = |&work: &Work| self.due(work).is_some_and(|due| due <= now);
         let Some(index) = self.rotation.iter().position(is_due) else { return };
         let work = self.rotation[index];
@@ -239,26 +248,39 @@ impl Brokers {
         self.alterations.push_back(alteration);
     }
 
+    pub(crate) fn draining(&self) -> &BTreeSet<i32> {
+        &self.draining
+    }
+
+    pub(crate) fn update_draining(&mut self, latest: &Metadata, broker: i32) {
+        if DRAINING.is_set(latest, broker) {
+            self.draining.insert(broker);
+        } else {
+            self.draining.remove(&broker);
+        }
+    }
+
+    /// Returns the brokers that elections rank. An inactive broker is no candidate anyway, and must
+    /// not be passed over once it returns.
+    pub(crate) fn candidates<'a>(&self, latest: &'a Metadata) -> impl Iterator<Item = &'a Broker> {
+        let heard = self.impairments.progress.keys().filter_map(|id| latest.broker(*id));
+        heard.filter(|broker| self.is_active(broker))
+    }
+
     /// Notes the brokers that elections pass over.
-    fn update_ranking(&mut self, turn: &Turn<'_, '_>) {
+    fn update_ranking(&mut self, turn: &Turn<'_, '_>, ranking: Ranking<'_>) {
         if turn.now() < self.next_ranking || !turn.config.ranks_candidates {
             return;
         }
         self.next_ranking = turn.now() + RANKING_INTERVAL;
-        let judge = Judge::of_active(turn, self);
-        // An inactive broker is no candidate anyway, and must not be passed over once it returns.
-        let heard = self.impairments.progress.keys().filter_map(|id| turn.latest().broker(*id));
-        let active = heard.filter(|broker| self.is_active(broker));
         let mut passed_over = BTreeSet::new();
-        for broker in active {
-            let condition = judge.condition(broker);
+        for (broker, condition) in ranking(turn, self) {
             if condition.permits(Permission::Lead) {
                 continue;
             }
-            passed_over.insert(broker.id());
-            if !self.removals.passed_over.contains(&broker.id()) {
-                let condition = condition.name();
-                info!(broker = broker.id(), condition, "elections pass over a broker");
+            passed_over.insert(broker);
+            if !self.removals.passed_over.contains(&broker) {
+                info!(broker, condition = condition.name(), "elections pass over a broker");
             }
         }
         self.removals.passed_over = passed_over;

@@ -1,61 +1,32 @@
-//! Configs: their definitions, their validation, their APIs and their effective values.
+//! Configs: their validation, their APIs and their effective values. `settings` defines them.
 //!
 //! The effective value for a topic is the first of: its own config, the dynamic config of this node,
 //! the dynamic cluster default, this node's properties file, and Kafka's default.
 
 mod alter;
-mod catalog;
 mod change;
 mod client_metrics;
 pub(crate) mod connection_limits;
 mod describe;
-pub(crate) mod groups;
 mod loggers;
-mod node;
 pub(crate) mod outdated;
+mod plan_keys;
 mod resource;
-pub(crate) mod schema;
 mod validation;
-pub(crate) mod values;
 
 use std::borrow::Cow;
 
 use quorate_metadata::{BROKER_RESOURCE, TOPIC_RESOURCE};
 
-pub(crate) use self::alter::alter;
+pub(crate) use self::alter::{Alteration, alter};
 pub(crate) use self::describe::{MAX_RESPONSE_BYTES, describe};
-pub use self::loggers::Loggers;
-pub(crate) use self::node::is_sensitive;
-use self::resource::ResourceType;
-use self::schema::{Definition, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION};
 pub(crate) use self::validation::{TopicConfigs, check_topic_configs};
-use self::values::parse_int;
-use crate::ControllerConfig;
+use crate::settings::ControllerConfig;
+use crate::settings::resource::Source;
+use crate::settings::schema::{Definition, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION};
+use crate::settings::values::parse_int;
 use crate::turn::Turn;
 use quorate_metadata::values::parse_bool;
-
-/// The origin of an effective value, with its number in the protocol (KIP-226).
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Source {
-    Topic = 1,
-    DynamicBroker = 2,
-    DynamicDefaultBroker = 3,
-    StaticBroker = 4,
-    Default = 5,
-    Logger = 6,
-    ClientMetrics = 7,
-    Group = 8,
-}
-
-/// Whether a key of this resource type is known, and is not a password.
-pub(crate) fn is_public(kind: i8, key: &str) -> bool {
-    match ResourceType::from_code(kind) {
-        Some(ResourceType::Broker) => !is_sensitive(key),
-        kind => kind
-            .and_then(|kind| catalog::find(kind, key))
-            .is_some_and(|it| it.value_type != catalog::Type::Password),
-    }
-}
 
 /// The effective `min.insync.replicas` of a topic. It can exceed the replication factor.
 pub(crate) fn min_insync_replicas(turn: &Turn<'_, '_>, topic: &str) -> usize {

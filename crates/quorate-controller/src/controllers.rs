@@ -13,19 +13,17 @@ use quorate_wire::metadata::{
 };
 
 pub(crate) use self::registrar::Registrar;
-use crate::activation::unusable_error;
-use crate::active::Active;
-use crate::audit::audit;
-use crate::error::{ApiError, code};
-use crate::request::Responder;
 use crate::turn::Turn;
+use crate::turn::audit::audit;
+use crate::turn::error::unusable_error;
+use crate::turn::error::{ApiError, code};
+use crate::turn::request::Responder;
 
 const BROKER_ENDPOINTS: i8 = 1;
 const CONTROLLER_ENDPOINTS: i8 = 2;
 
 /// Handles ControllerRegistration. It replaces any earlier registration of the node.
 pub(crate) fn register(
-    _: &mut Active,
     turn: &mut Turn<'_, '_>,
     request: &ControllerRegistrationRequest,
 ) -> Result<ControllerRegistrationResponse, ApiError> {
@@ -67,7 +65,6 @@ fn check_registration(request: &ControllerRegistrationRequest) -> Result<(), Str
 
 /// Handles UnregisterController (KIP-1312). A controller that is still running registers again.
 pub(crate) fn unregister(
-    _: &mut Active,
     turn: &mut Turn<'_, '_>,
     request: &UnregisterControllerRequest,
 ) -> Result<UnregisterControllerResponse, ApiError> {

@@ -22,15 +22,15 @@ use quorate_wire::message::{
 use quorate_wire::metadata::{ConfigRecord, FeatureLevelRecord, MetadataRecord};
 
 use self::validation::{UPGRADE, failure, validate};
-use crate::active::Active;
-use crate::audit::{Requester, audit};
-use crate::configs::schema::MIN_INSYNC_REPLICAS;
-use crate::error::{ApiError, code};
+use crate::configs;
 use crate::partitions::StaleElrs;
-use crate::quorum::decode_response;
-use crate::request::Responder;
+use crate::settings::ControllerConfig;
+use crate::settings::schema::MIN_INSYNC_REPLICAS;
 use crate::turn::Turn;
-use crate::{ControllerConfig, configs};
+use crate::turn::audit::{Requester, audit};
+use crate::turn::error::{ApiError, code};
+use crate::turn::quorum::decode_response;
+use crate::turn::request::Responder;
 
 /// The version of the UpdateFeatures request to the Raft layer.
 const RAFT_REQUEST_VERSION: i16 = 2;
@@ -90,7 +90,7 @@ pub(crate) fn published(config: &ControllerConfig, committed: &Summary) -> Featu
 
 /// Handles UpdateFeatures.
 pub(crate) fn update(
-    active: &mut Active,
+    pending_updates: &mut PendingUpdates,
     turn: &mut Turn<'_, '_>,
     responder: Responder<UpdateFeaturesRequest>,
 ) {
@@ -105,7 +105,7 @@ pub(crate) fn update(
                 audit!(turn, to = update.max_version_level, "request to set kraft.version");
             }
             let pending = (responder, turn.requester.take());
-            active.feature_updates.insert(turn.cx.call_raft(request), pending);
+            pending_updates.insert(turn.cx.call_raft(request), pending);
             return;
         }
         Some(None) => Err(ApiError::bare(code::UNKNOWN_SERVER_ERROR)),

@@ -1,6 +1,7 @@
 //! A controller's picture of the brokers and topics: each broker's condition, and the faults that
 //! `quorate doctor` and the status page report.
 
+pub(crate) mod census;
 mod elections;
 mod findings;
 mod in_log;
@@ -9,140 +10,52 @@ mod judge;
 mod outages;
 mod shutdowns;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::Instant;
 use quorate_core::alarms::AlarmKind;
-use quorate_driver::service::ServiceRequest;
 use quorate_metadata::{Metadata, PartitionId};
 use quorate_wire::message::{
-    ApiKey, ClusterHealth, DescribedAlarm, DescribedRejection as Rejection, PartitionCount,
+    ClusterHealth, DescribedAlarm, DescribedRejection as Rejection, PartitionCount,
 };
 
+use self::census::Census;
 pub use self::in_log::describe_metadata;
 use self::incidents::Incidents;
-pub(crate) use self::incidents::lag_timeout;
 pub(crate) use self::judge::Judge;
-use crate::active::Active;
-use crate::error::{ApiError, code};
-use crate::overview::shorten;
+use crate::brokers::Brokers;
+use crate::turn::Turn;
+use crate::turn::bounds::shorten;
+use crate::turn::rejections::{RETRY, Rejections};
 use quorate_maintenance::condition::Condition;
 
 pub(crate) const MAX_EXAMPLES: usize = 3;
 const MAX_BROKERS: usize = 1000;
-/// Senders choose their ids, so the number of rejections needs a bound.
-const MAX_REJECTIONS: usize = 64;
-/// A running broker repeats a heartbeat or a failed request within this time.
-const RETRY: Duration = Duration::from_secs(10);
 /// A rejected broker usually exits, so its last rejection is reported for this long.
 const RECENT: Duration = Duration::from_secs(300);
 
-pub(crate) type RejectionSource = Box<dyn FnMut() -> Vec<Rejection> + Send>;
-
-/// Recent rejections and incidents, which are not in the metadata.
+/// What a controller has observed about the brokers, and is not in the metadata.
 #[derive(Default)]
 pub(crate) struct Health {
-    /// Returns the listeners' new rejections.
-    pub(crate) source: Option<RejectionSource>,
+    pub(crate) census: Census,
     pub(crate) incidents: Incidents,
     pub(crate) elections: elections::Elections,
-    /// The latest rejection of each node.
-    rejections: BTreeMap<i32, Entry>,
-}
-
-struct Entry {
-    rejection: Rejection,
-    first: Instant,
-    last: Instant,
-    /// Whether a heartbeat with this id was accepted after the first rejection.
-    is_id_in_use: bool,
 }
 
 impl Health {
-    /// Records a denial, if only brokers send such requests. Their client id is their node id.
-    pub(crate) fn on_denied(&mut self, now: Instant, request: &ServiceRequest, error: &ApiError) {
-        use ApiKey::*;
-        let (api, context) = (request.api(), request.context());
-        if error.code == code::CLUSTER_AUTHORIZATION_FAILED
-            && matches!(
-                api,
-                BrokerRegistration
-                    | BrokerHeartbeat
-                    | AlterPartition
-                    | AllocateProducerIds
-                    | AssignReplicasToDirs
-                    | Envelope
-            )
-            && let Some(id @ 0..) = request.client_id().and_then(|id| id.parse::<i32>().ok())
-        {
-            let detail = format!("{} by {}", api.name(), context.principal);
-            self.record(now, Rejection::new(id, Rejection::UNAUTHORIZED, context.address, &detail));
-        }
+    /// Returns the judge of the active controller.
+    pub(crate) fn judge<'a>(&'a self, turn: &'a Turn<'_, '_>, brokers: &'a Brokers) -> Judge<'a> {
+        Judge::new(turn.now(), turn.config, turn.latest(), self, Some(brokers))
     }
 
-    /// Records the failure of a registration or a heartbeat.
-    pub(crate) fn on_rejected(&mut self, id: i32, request: &ServiceRequest, error: &ApiError) {
-        let (message, context) = (error.message.as_deref().unwrap_or_default(), request.context());
-        let (reason, detail) = match error.code {
-            _ if id < 0 => return,
-            code::INCONSISTENT_CLUSTER_ID => (Rejection::CLUSTER_ID, message),
-            code::UNSUPPORTED_VERSION => (Rejection::UNSUPPORTED, message),
-            code::DUPLICATE_BROKER_REGISTRATION => {
-                (Rejection::DUPLICATE, "DUPLICATE_BROKER_REGISTRATION")
-            }
-            code::STALE_BROKER_EPOCH => (Rejection::UNREGISTERED, "STALE_BROKER_EPOCH"),
-            code::INVALID_REGISTRATION | code::BROKER_ID_NOT_REGISTERED => {
-                (Rejection::INVALID, message)
-            }
-            _ => return,
-        };
-        self.record(context.arrival, Rejection::new(id, reason, context.address, detail));
+    /// Returns the conditions by which the active controller ranks the candidates of elections.
+    pub(crate) fn rank(&self, turn: &Turn<'_, '_>, brokers: &Brokers) -> Vec<(i32, Condition)> {
+        let judge = self.judge(turn, brokers);
+        let candidates = brokers.candidates(turn.latest());
+        candidates.map(|broker| (broker.id(), judge.condition(broker))).collect()
     }
 
-    /// Forgets the rejections of a broker that has now been able to register.
-    pub(crate) fn on_registered(&mut self, now: Instant, id: i32) {
-        self.collect(now);
-        self.rejections.remove(&id);
-    }
-
-    /// Forgets a rejection that has not been repeated. One that has comes from another process.
-    pub(crate) fn on_heartbeat(&mut self, now: Instant, id: i32) {
-        self.collect(now);
-        match self.rejections.get_mut(&id) {
-            Some(entry) if now.since(entry.last) < RETRY => entry.is_id_in_use = true,
-            Some(_) => drop(self.rejections.remove(&id)),
-            None => {}
-        }
-    }
-
-    /// Takes over the listeners' new rejections.
-    pub(crate) fn collect(&mut self, now: Instant) {
-        for rejection in self.source.as_mut().map(|source| source()).unwrap_or_default() {
-            let age = Duration::from_millis(rejection.age_ms.unsigned_abs());
-            let at = Instant::from_start(now.since(Instant::default()).saturating_sub(age));
-            self.record(at, rejection);
-        }
-    }
-
-    fn record(&mut self, at: Instant, rejection: Rejection) {
-        let (first, is_id_in_use) = match self.rejections.get(&rejection.node_id) {
-            Some(old) if old.rejection.reason == rejection.reason && at < old.last + RETRY => {
-                (old.first, old.is_id_in_use)
-            }
-            _ => (at, false),
-        };
-        self.rejections
-            .insert(rejection.node_id, Entry { rejection, first, last: at, is_id_in_use });
-        if self.rejections.len() > MAX_REJECTIONS
-            && let Some((&oldest, _)) = self.rejections.iter().min_by_key(|(_, entry)| entry.last)
-        {
-            self.rejections.remove(&oldest);
-        }
-    }
-
-    /// Describes the faults. Only the active controller sees heartbeats, rejections and moves.
-    pub(crate) fn describe(&self, judge: &Judge<'_>, active: Option<&Active>) -> ClusterHealth {
+    /// Describes the faults. Only the active controller sees heartbeats and rejections.
+    pub(crate) fn describe(&self, judge: &Judge<'_>, rejections: &Rejections) -> ClusterHealth {
         let Judge { now, latest, census, .. } = *judge;
         let mut health = in_log::describe(latest, census.counts.as_ref());
         if let Some(counts) = &census.counts {
@@ -161,10 +74,8 @@ impl Health {
                  get no replicas from plans, and do not count for `quorate broker can-stop`"
             ));
         }
-        let Some(Active { brokers, balancer, .. }) = active else { return health };
-        health.moves = Some(balancer.describe(now, latest, census));
-        health.alarms.extend(balancer.alarm());
-        for (id, entry) in &self.rejections {
+        let Some(brokers) = judge.brokers else { return health };
+        for (id, entry) in rejections.by_node() {
             let age = now.since(entry.last);
             let matters = match entry.rejection.reason.as_str() {
                 // After a crash, a broker is rejected until its previous session has ended.

@@ -2,7 +2,7 @@
 //!
 //! Kafka's KRaft controller (KIP-631) as a [`Service`](quorate_driver::service::Service).
 //!
-//! Create a [`Controller`] from a [`ControllerConfig`], and run it on a node or in a
+//! Create a [`Controller`] from a [`ControllerConfig`] and [`Hooks`], and run it on a node or in a
 //! [`ServiceHost`](quorate_driver::service::ServiceHost). It has no I/O, threads or clock: the same
 //! inputs and seed give the same records and responses.
 //!
@@ -12,54 +12,46 @@
 //! leadership, it rolls them back and fails open requests with NOT_CONTROLLER.
 //!
 //! To add an API, write its handler in the module of its domain, and name the handler in the API's
-//! line of the table in `apis.rs`. `docs/reference/controller.md` lists the APIs, configuration
+//! line of the table in `service/apis.rs`. `docs/reference/controller.md` lists the APIs, configuration
 //! keys, limits and differences from Kafka.
+//!
+//! # Layers
+//!
+//! A file imports only from its own layer or a lower one. `tests/controller/layers.rs` checks that.
+//!
+//! | Layer, from the top | Job |
+//! |---|---|
+//! | `service` | Events, the table of APIs, the activation, and reports |
+//! | `moves` | The execution of plans, and healing |
+//! | `health` | The census, each broker's condition, and the findings |
+//! | `brokers`, `partitions`, `topics`, `configs`, `features`, `controllers`, `security` | Kafka's domains |
+//! | `turn`, `settings` | What every handler gets: its request, the log, the authorizer, the settings, and the definitions of configs |
 
-mod acls;
-mod activation;
-mod active;
-mod apis;
-mod audit;
-mod authorizer;
-pub mod balance;
 mod brokers;
-mod census;
-mod config;
 mod configs;
-mod controller;
 mod controllers;
-mod credentials;
-mod describe_brokers;
-mod envelope;
-mod error;
 mod features;
-mod hash_order;
 mod health;
-mod kafka3;
-pub mod monitor;
-mod overview;
+mod moves;
 mod partitions;
-mod placement;
-mod producer_ids;
-mod quorum;
-mod quotas;
-mod records;
-mod request;
-mod scram;
-pub mod secrets;
-mod tokens;
+mod security;
+mod service;
+mod settings;
 mod topics;
 mod turn;
-pub mod units;
 
 pub use brokers::{EarlyFencing, Evidence};
-pub use config::{ConfigError, ControllerConfig};
-pub use configs::Loggers;
 pub use configs::outdated::{OutdatedConfig, outdated_configs};
-pub use controller::{Controller, Statistics};
-pub use credentials::CredentialView;
 pub use features::UnsupportedLevel;
 pub use health::describe_metadata;
-pub use kafka3::has_only_kafka_3;
-pub use overview::{BrokerOverview, OfflinePartition, Overview};
+pub use moves::{DiskReader, Inquiry, Worker};
 pub use quorate_metadata::bootstrap::BootstrapError;
+pub use security::credentials::CredentialView;
+pub use service::controller::{Controller, Statistics};
+pub use service::hooks::Hooks;
+pub use service::overview::{BrokerOverview, OfflinePartition, Overview};
+pub use settings::{ConfigError, ControllerConfig, secrets, units};
+pub use turn::kafka3::has_only_kafka_3;
+pub use turn::loggers::Loggers;
+pub use turn::monitor;
+pub use turn::rejections::RejectionSource;

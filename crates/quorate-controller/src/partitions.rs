@@ -20,7 +20,7 @@ pub(crate) use self::alter::{PendingAlteration, alter_partition};
 pub(crate) use self::directories::assign_directories;
 pub(crate) use self::elect::{PendingElection, elect_leaders};
 pub(crate) use self::false_claims::FalseClaims;
-pub(crate) use self::reassign::reassign;
+pub(crate) use self::reassign::{RunningPlan, reassign};
 pub(crate) use self::reassignments::list_reassignments;
 pub(crate) use self::replaced::Replaced;
 pub(crate) use self::stale_elrs::StaleElrs;

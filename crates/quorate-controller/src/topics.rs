@@ -5,6 +5,7 @@ mod create;
 mod create_partitions;
 mod defaults;
 mod delete;
+pub(crate) mod placement;
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ pub(crate) use self::create::{TRANSACTION_TOPIC, create};
 pub(crate) use self::create_partitions::create_partitions;
 pub(crate) use self::defaults::TopicDefaults;
 pub(crate) use self::delete::delete;
-use crate::error::{ApiError, code};
+use crate::turn::error::{ApiError, code};
 use crate::turn::{MAX_BATCH_RECORDS, Turn};
 
 const MAX_NAME_LENGTH: usize = 249;

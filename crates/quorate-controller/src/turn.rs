@@ -1,5 +1,21 @@
 //! A handler's access to the metadata and the log during one event.
 
+pub(crate) mod audit;
+pub(crate) mod authorizer;
+pub(crate) mod bounds;
+pub(crate) mod counters;
+pub(crate) mod error;
+pub(crate) mod forwarded;
+pub(crate) mod kafka3;
+pub(crate) mod loggers;
+pub mod monitor;
+pub(crate) mod mutation_quota;
+pub(crate) mod quorum;
+pub(crate) mod records;
+pub(crate) mod rejections;
+pub(crate) mod request;
+pub(crate) mod workload;
+
 use bytes::Bytes;
 use quorate_core::{Instant, Offset};
 use quorate_driver::service::{Context, Ticket};
@@ -10,11 +26,10 @@ use quorate_wire::Uuid;
 use quorate_wire::metadata::MetadataRecord;
 use tracing::error;
 
-use crate::ControllerConfig;
-use crate::activation::unusable_error;
-use crate::audit::Requester;
-use crate::error::{ApiError, code};
-use crate::request::Requests;
+use self::audit::Requester;
+use self::error::{ApiError, code, unusable_error};
+use self::request::Requests;
+use crate::settings::ControllerConfig;
 
 /// The record limit of one append, and so of an atomic operation.
 pub(crate) const MAX_BATCH_RECORDS: usize = 10_000;

@@ -37,12 +37,12 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    /// Starts the thread. It wakes the controller through the handle that the sender is given.
-    pub(crate) fn start(limits: Limits) -> Result<(Monitor, oneshot::Sender<Handle>), Error> {
+    /// Starts the thread. It wakes the controller through the handle that arrives on `node`.
+    pub(crate) fn start(limits: Limits, node: oneshot::Receiver<Handle>) -> Result<Monitor, Error> {
         let failed = |error| Error::internal(format!("cannot start a thread: {error}"));
         let runtime =
             runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
-        let ((stop, stopped), (attach, node)) = (oneshot::channel(), oneshot::channel::<Handle>());
+        let (stop, stopped) = oneshot::channel();
         let (changed, is_woken) = (limits.node_closed(), Arc::new(AtomicBool::new(false)));
         let files = getrlimit(Resource::Nofile).current.and_then(|it| usize::try_from(it).ok());
         let spare_files = files.unwrap_or(usize::MAX).saturating_sub(limits.max_connections());
@@ -69,7 +69,7 @@ impl Monitor {
         runtime.spawn(forward);
         let run = move || _ = runtime.block_on(stopped);
         thread::Builder::new().name("quorate-probe".to_owned()).spawn(run).map_err(failed)?;
-        Ok((monitor, attach))
+        Ok(monitor)
     }
 }
 

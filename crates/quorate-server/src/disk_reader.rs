@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, SendError, Sender, channel};
 use std::time::Duration;
 
 use quorate_admin::{Connection, Connector, Endpoint, log_dirs};
-use quorate_controller::balance::{DiskReader, Inquiry};
+use quorate_controller::{DiskReader, Inquiry};
 use quorate_maintenance::plans::READ_TIMEOUT;
 use tracing::warn;
 

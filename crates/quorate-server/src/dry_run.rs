@@ -26,8 +26,12 @@ impl DryRun {
     /// Whether a port is free is not checked.
     pub fn start(config: &Config) -> Result<DryRun, Error> {
         let disk = ScratchFs::default();
-        let Prepared { builder, mut controller, bootstrap_records, .. } =
-            Prepared::new(config, disk.clone(), |config| check_http(config).map(|()| None))?;
+        let Prepared { builder, mut controller, bootstrap_records, .. } = Prepared::new(
+            config,
+            disk.clone(),
+            |config| check_http(config).map(|()| None),
+            |_, _| Ok(Default::default()),
+        )?;
         builder.check().map_err(start_error)?;
         if !bootstrap_records.is_empty() {
             controller.bootstrap(&bootstrap_records);

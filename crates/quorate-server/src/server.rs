@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use quorate_controller::{Controller, CredentialView, Loggers, Statistics, UnsupportedLevel};
+use quorate_controller::{
+    Controller, CredentialView, Hooks, Loggers, Statistics, UnsupportedLevel,
+};
 use quorate_core::{Epoch, ListenerName, NodeId};
 use quorate_network::{Connector, Limits, ListenerSecurity};
 use quorate_node::raw::{Directory, Node, NodeBuilder, OpenError, StartError};
@@ -47,45 +49,44 @@ impl Server {
         disk: impl FileSystem,
         loggers: Option<Box<dyn Loggers>>,
     ) -> Result<Server, Error> {
-        let Prepared { builder, mut controller, listeners, connector, limits, mut http, .. } =
-            Prepared::new(config, disk, HttpServer::start)?;
+        let (on_active, active) = watch::channel(None);
+        let (on_statistics, statistics) = watch::channel(Statistics::default());
+        let (on_unsupported, unsupported) = watch::channel(None);
+        let (on_overview, overview) = watch::channel((Instant::now(), Arc::default()));
+        let (attach_monitor, monitored_node) = tokio::sync::oneshot::channel();
+        let create_hooks = |limits: &Limits, has_http: bool| {
+            let rejecting = limits.clone();
+            let follow_limits = connections::follow(config.clone(), limits.clone())?;
+            let mut hooks = Hooks {
+                on_active: Some(Box::new(move |epoch| {
+                    on_active.send_replace(Some(epoch));
+                })),
+                on_statistics: Some(Box::new(move |statistics| {
+                    on_statistics.send_replace(statistics.clone());
+                })),
+                on_unsupported_level: Some(Box::new(move |level| {
+                    on_unsupported.send_replace(Some(level));
+                })),
+                on_connection_limits: Some(Box::new(follow_limits)),
+                loggers,
+                broker_monitor: Some(Box::new(Monitor::start(limits.clone(), monitored_node)?)),
+                worker: Some(Box::new(spawn_planner)),
+                disk_reader: Some(crate::disk_reader::new(config.broker_client.clone())),
+                rejection_source: Some(Box::new(move || rejecting.take_rejections())),
+                ..Hooks::default()
+            };
+            // An overview costs a pass over the partitions.
+            if has_http {
+                hooks.on_overview = Some(Box::new(move |overview| {
+                    on_overview.send_replace((Instant::now(), Arc::new(overview)));
+                }));
+            }
+            Ok(hooks)
+        };
+        let Prepared { builder, controller, listeners, connector, mut http, .. } =
+            Prepared::new(config, disk, HttpServer::start, create_hooks)?;
         if let Some(warning) = exposure::warning(&config.metadata_dir) {
             warn!("{warning}");
-        }
-        let (monitor, attach_monitor) = Monitor::start(limits.clone())?;
-        controller.set_broker_monitor(Box::new(monitor));
-        controller.set_worker(Box::new(|job| {
-            if let Err(error) =
-                std::thread::Builder::new().name("quorate-planner".to_owned()).spawn(job)
-            {
-                warn!(%error, "cannot start a thread to plan moves");
-            }
-        }));
-        controller.set_disk_reader(crate::disk_reader::new(config.broker_client.clone()));
-        let shared = limits.clone();
-        controller.set_rejection_source(move || shared.take_rejections());
-        controller.on_connection_limits(connections::follow(config.clone(), limits)?);
-        if let Some(loggers) = loggers {
-            controller.set_loggers(loggers);
-        }
-        let (sender, active) = watch::channel(None);
-        controller.on_active(move |epoch| {
-            sender.send_replace(Some(epoch));
-        });
-        let (sender, statistics) = watch::channel(controller.statistics());
-        controller.on_statistics(move |statistics| {
-            sender.send_replace(statistics.clone());
-        });
-        let (sender, unsupported) = watch::channel(None);
-        controller.on_unsupported_level(move |level| {
-            sender.send_replace(Some(level));
-        });
-
-        let (sender, overview) = watch::channel((Instant::now(), Arc::default()));
-        if http.is_some() {
-            controller.on_overview(move |overview| {
-                sender.send_replace((Instant::now(), Arc::new(overview)));
-            });
         }
 
         let node = builder
@@ -151,6 +152,12 @@ impl Server {
     }
 }
 
+fn spawn_planner(job: Box<dyn FnOnce() + Send>) {
+    if let Err(error) = std::thread::Builder::new().name("quorate-planner".to_owned()).spawn(job) {
+        warn!(%error, "cannot start a thread to plan moves");
+    }
+}
+
 /// A node that is ready to start. A dry run takes the same steps, so whatever can refuse a start
 /// belongs here or in [`NodeBuilder`].
 pub(crate) struct Prepared<F: FileSystem> {
@@ -159,7 +166,6 @@ pub(crate) struct Prepared<F: FileSystem> {
     pub(crate) bootstrap_records: Vec<Bytes>,
     listeners: Vec<(ListenerName, ListenerSecurity)>,
     connector: Connector,
-    limits: Limits,
     http: Option<HttpServer>,
 }
 
@@ -168,6 +174,7 @@ impl<F: FileSystem> Prepared<F> {
         config: &Config,
         disk: F,
         start_http: impl FnOnce(&Config) -> Result<Option<HttpServer>, Error>,
+        create_hooks: impl FnOnce(&Limits, bool) -> Result<Hooks, Error>,
     ) -> Result<Prepared<F>, Error> {
         quorate_core::wording::use_controller_terms();
         config.check_can_run()?;
@@ -199,10 +206,11 @@ impl<F: FileSystem> Prepared<F> {
             "starting"
         );
 
-        let mut controller = controller(config, &directory)?;
+        let mut hooks = create_hooks(&limits, http.is_some())?;
         if listeners.iter().any(|(_, security)| security.protocol().has_sasl()) {
-            controller.publish_credentials(credentials);
+            hooks.credentials = Some(credentials);
         }
+        let controller = controller(config, &directory, hooks)?;
         let bootstrap_records = directory.bootstrap_records().to_vec();
         let mut settings = config.shared_settings(directory.cluster_id());
         settings.status_page = http.as_ref().and_then(|it| it.advertised(config));
@@ -214,7 +222,7 @@ impl<F: FileSystem> Prepared<F> {
         for (name, security) in listeners.iter().cloned() {
             builder = builder.listener_security(name, security);
         }
-        Ok(Prepared { builder, controller, bootstrap_records, listeners, connector, limits, http })
+        Ok(Prepared { builder, controller, bootstrap_records, listeners, connector, http })
     }
 }
 
@@ -236,8 +244,9 @@ fn repair_moved_log(config: &Config, disk: &impl FileSystem) -> Result<(), Stora
 fn controller(
     config: &Config,
     directory: &Directory<impl FileSystem>,
+    hooks: Hooks,
 ) -> Result<Controller, Error> {
-    let mut controller = Controller::new(config.controller_config(directory.cluster_id())?);
+    let mut controller = Controller::new(config.controller_config(directory.cluster_id())?, hooks);
     // Unusable bootstrap records do no harm once the log has records of its own.
     if !directory.has_data_records()
         && let Err(reason) = controller.set_bootstrap_records(directory.bootstrap_records())

@@ -22,7 +22,7 @@ mod scenario;
 mod settings;
 
 use bytes::Bytes;
-use quorate_controller::{Controller, ControllerConfig};
+use quorate_controller::{Controller, ControllerConfig, Hooks};
 use quorate_core::{Endpoints, NodeId};
 use quorate_driver::service::{HostConfig, ServiceHost};
 use quorate_metadata::BROKER_RESOURCE;
@@ -68,8 +68,10 @@ impl Workload for Controllers {
 
     /// Creates a controller that only replays, for the snapshot checker.
     fn machine(&self, node: NodeId) -> ServiceHost<Probe> {
-        let controller =
-            Controller::new(ControllerConfig::new(node, CLUSTER, Endpoints::default()));
+        let controller = Controller::new(
+            ControllerConfig::new(node, CLUSTER, Endpoints::default()),
+            Hooks::default(),
+        );
         ServiceHost::new(Probe::new(controller, 0, None), HostConfig::new([0; 32]))
     }
 

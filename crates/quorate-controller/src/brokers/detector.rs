@@ -11,9 +11,9 @@ use tracing::{info, warn};
 use super::evidence::{EarlyFencing, Evidence, Floor, Grounds, History};
 use super::removal::{FenceReason, Removals};
 use super::sessions::Sessions;
-use crate::monitor::{Listener, Observation};
 use crate::partitions::Updater;
 use crate::turn::Turn;
+use crate::turn::monitor::{Listener, Observation};
 
 /// The wait after a refusal, in which a fault that affects all brokers shows for the others too.
 const SETTLE: Duration = Duration::from_millis(10);
@@ -150,7 +150,7 @@ impl Detector {
     pub(super) fn on_fenced(&mut self, turn: &mut Turn<'_, '_>, broker: i32, grounds: Grounds) {
         let evidence = grounds.evidence();
         warn!(broker, evidence = %evidence.name(), "fenced broker early: {grounds}");
-        *turn.requests.counters.early_fencings.entry(evidence).or_default() += 1;
+        *turn.requests.counters.early_fencings.entry(evidence.name()).or_default() += 1;
         self.histories.entry(broker).or_default().on_fenced(turn.now(), evidence);
         // A stalled broker is known to be alive, so its return is no false alarm.
         let seems_dead = evidence != Evidence::Stalled;

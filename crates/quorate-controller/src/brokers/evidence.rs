@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_core::Instant;
 use quorate_metadata::Metadata;
 
-use crate::ControllerConfig;
+use crate::settings::ControllerConfig;
 use crate::topics::TRANSACTION_TOPIC;
 
 const MIN_BACKOFF: Duration = Duration::from_secs(60);

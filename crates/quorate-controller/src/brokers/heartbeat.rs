@@ -13,25 +13,28 @@ use tracing::info;
 
 use super::offsets::Mark;
 use super::state::{Report, State, Transition, transition};
-use super::{Brokers, registration_change};
-use crate::active::Active;
-use crate::error::ApiError;
-use crate::request::Responder;
+use super::{Brokers, Ranking, registration_change};
 use crate::turn::Turn;
+use crate::turn::error::ApiError;
+use crate::turn::request::Responder;
 
 const UNFENCE: i8 = -1;
 const ENTER_CONTROLLED_SHUTDOWN: i8 = 1;
 
+/// Handles BrokerHeartbeat. `replicas` is the sender's number of replicas, once they are counted.
 pub(crate) fn heartbeat(
-    active: &mut Active,
+    brokers: &mut Brokers,
+    replicas: Option<usize>,
+    ranking: Ranking<'_>,
     turn: &mut Turn<'_, '_>,
     responder: Responder<BrokerHeartbeatRequest>,
 ) {
-    let result = active.brokers.heartbeat(turn, responder.request(), responder.arrival());
+    let result =
+        brokers.heartbeat(turn, responder.request(), responder.arrival(), replicas, ranking);
     let id = responder.request().broker_id;
     match &result {
-        Ok(_) => turn.requests.health.on_heartbeat(turn.cx.now(), id),
-        Err(error) => turn.requests.health.on_rejected(id, &responder.reply.request, error),
+        Ok(_) => turn.requests.rejections.on_heartbeat(turn.cx.now(), id),
+        Err(error) => turn.requests.rejections.on_rejected(id, &responder.reply.request, error),
     }
     responder.respond(turn, result);
 }
@@ -42,6 +45,8 @@ impl Brokers {
         turn: &mut Turn<'_, '_>,
         request: &BrokerHeartbeatRequest,
         arrival: Instant,
+        replicas: Option<usize>,
+        ranking: Ranking<'_>,
     ) -> Result<BrokerHeartbeatResponse, ApiError> {
         let (id, epoch) = (request.broker_id, request.broker_epoch);
         let applied = request.current_metadata_offset;
@@ -51,8 +56,8 @@ impl Brokers {
         self.sessions.renew(id, turn.now(), applied);
         let is_alive = self.detector.on_heartbeat(turn.now(), broker, arrival);
         self.removals.end_suspicion(id);
-        self.check_progress(turn, request);
-        self.update_ranking(turn);
+        self.check_progress(turn, request, replicas);
+        self.update_ranking(turn, ranking);
         let is_caught_up = applied >= broker.registration_offset().0
             && !self.offsets.is_ahead_of(Mark::Registered(id), applied);
         let report = Report {

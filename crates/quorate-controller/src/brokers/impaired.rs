@@ -74,7 +74,12 @@ impl Brokers {
     }
 
     /// Records a heartbeat, and starts fencing the broker if it has stalled.
-    pub(super) fn check_progress(&mut self, turn: &Turn<'_, '_>, request: &BrokerHeartbeatRequest) {
+    pub(super) fn check_progress(
+        &mut self,
+        turn: &Turn<'_, '_>,
+        request: &BrokerHeartbeatRequest,
+        replicas: Option<usize>,
+    ) {
         let (now, id, all) = (turn.now(), request.broker_id, &mut self.impairments.progress);
         // A starting broker wants to stay fenced, and applies nothing while it recovers its logs.
         if request.want_fence || all.get(&id).is_some_and(|it| it.epoch != request.broker_epoch) {
@@ -82,7 +87,7 @@ impl Brokers {
         }
         if !request.want_fence {
             let progress = all.entry(id).or_insert_with(|| Progress::new(turn, request));
-            progress.on_heartbeat(turn, request, self.inherited_end);
+            progress.on_heartbeat(turn, request, self.inherited_end, replicas);
         }
         let session_end = now + turn.config.broker_session_timeout;
         if self.is_held(id) {

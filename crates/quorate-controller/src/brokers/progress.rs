@@ -8,8 +8,7 @@ use quorate_metadata::PartitionId;
 use quorate_wire::message::BrokerHeartbeatRequest;
 
 use super::Impairment;
-use crate::ControllerConfig;
-use crate::health::lag_timeout;
+use crate::settings::ControllerConfig;
 use crate::turn::Turn;
 
 /// The time that a healthy broker may need for one change of its workload: a few syncs on a slow
@@ -104,6 +103,7 @@ impl Progress {
         turn: &Turn<'_, '_>,
         request: &BrokerHeartbeatRequest,
         inherited_end: Offset,
+        replicas: Option<usize>,
     ) {
         let now = turn.now();
         let applied = request.current_metadata_offset;
@@ -136,10 +136,10 @@ impl Progress {
         if !is_regular || self.lag() > tolerance(turn.config) {
             self.steady_since = now;
         }
-        self.update_work(turn, request.broker_id);
+        self.update_work(turn, request.broker_id, replicas);
     }
 
-    fn update_work(&mut self, turn: &Turn<'_, '_>, broker: i32) {
+    fn update_work(&mut self, turn: &Turn<'_, '_>, broker: i32, replicas: Option<usize>) {
         let work = turn.requests.workload.total(broker);
         let current = Milestone { last_offset: turn.next_offset().0 - 1, work };
         for milestone in self.milestone.into_iter().chain([current]) {
@@ -164,8 +164,7 @@ impl Progress {
         let mut possible_changes = self.pending_changes;
         if !self.is_work_known {
             // The previous controller may have changed every one of its replicas.
-            let counted = turn.requests.census.broker(broker).map(|counts| counts.replicas);
-            possible_changes += counted.unwrap_or(turn.latest().partition_count()) as u64;
+            possible_changes += replicas.unwrap_or(turn.latest().partition_count()) as u64;
         }
         self.allowance = turn.config.broker_session_timeout + time_for(possible_changes);
     }
@@ -205,4 +204,12 @@ impl Progress {
     pub(super) fn stalled_since(&self, turn: &Turn<'_, '_>) -> Option<Instant> {
         self.unchanged_since.filter(|since| turn.now().since(*since) >= self.allowance)
     }
+}
+
+const MAX_LAG_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The time for which a broker may lag behind the log, and for which it must be in sync to end an
+/// incident. Its replicas may be missing for twice as long.
+pub(crate) fn lag_timeout(config: &ControllerConfig) -> Duration {
+    config.replica_lag.min(MAX_LAG_TIMEOUT)
 }

@@ -16,21 +16,20 @@ use tracing::{info, warn};
 use super::Brokers;
 use super::offsets::Mark;
 use super::removal::FenceReason;
-use crate::active::Active;
-use crate::audit::audit;
-use crate::error::{ApiError, code};
-use crate::request::Responder;
 use crate::turn::Turn;
+use crate::turn::audit::audit;
+use crate::turn::error::{ApiError, code};
+use crate::turn::request::Responder;
 
 /// PLAINTEXT, SSL, SASL_PLAINTEXT and SASL_SSL.
 const SECURITY_PROTOCOLS: RangeInclusive<i16> = 0..=3;
 
 pub(crate) fn register(
-    active: &mut Active,
+    brokers: &mut Brokers,
     turn: &mut Turn<'_, '_>,
     responder: Responder<BrokerRegistrationRequest>,
 ) {
-    let (brokers, request) = (&mut active.brokers, responder.request());
+    let request = responder.request();
     let previous = turn.latest().broker(request.broker_id);
     let has_restarted = previous.is_some_and(|previous| {
         is_restart(previous.record(), request) && brokers.detector.has_ended(turn.now(), previous)
@@ -41,10 +40,10 @@ pub(crate) fn register(
             let reason = error.message.as_deref().unwrap_or_default();
             warn!(broker = request.broker_id, ?reason, "rejected a broker registration");
         }
-        turn.requests.health.on_rejected(request.broker_id, &responder.reply.request, &error);
+        turn.requests.rejections.on_rejected(request.broker_id, &responder.reply.request, &error);
         return responder.respond(turn, Err(error));
     }
-    turn.requests.health.on_registered(turn.cx.now(), request.broker_id);
+    turn.requests.rejections.on_registered(turn.cx.now(), request.broker_id);
     let previous = turn.latest().broker(request.broker_id);
     if has_restarted {
         brokers.end_session(request.broker_id);
@@ -66,7 +65,7 @@ pub(crate) fn register(
 
 /// Handles UnregisterBroker. The broker leaves its ISRs and ELRs, but stays in the replica lists.
 pub(crate) fn unregister(
-    active: &mut Active,
+    brokers: &mut Brokers,
     turn: &mut Turn<'_, '_>,
     responder: Responder<UnregisterBrokerRequest>,
 ) {
@@ -77,7 +76,7 @@ pub(crate) fn unregister(
             .respond(turn, Err(ApiError::new(code::BROKER_ID_NOT_REGISTERED, message)));
     }
     audit!(turn, broker = id, "request to unregister a broker");
-    active.brokers.removals.unregister(responder);
+    brokers.removals.unregister(responder);
 }
 
 impl Brokers {

@@ -22,7 +22,7 @@ use tracing::{info, warn};
 use self::steps::Phase;
 use super::evidence::{Floor, Grounds};
 use super::waits::Waits;
-use crate::request::Responder;
+use crate::turn::request::Responder;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum FenceReason {

@@ -8,9 +8,9 @@ use quorate_core::Instant;
 use quorate_metadata::{PartitionId, PartitionSet};
 
 use super::Brokers;
-use crate::error::ApiError;
 use crate::partitions::Updater;
 use crate::turn::Turn;
+use crate::turn::error::ApiError;
 
 /// A set in which each member has a deadline.
 pub(crate) struct Waits<K> {

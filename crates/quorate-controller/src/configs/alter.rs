@@ -13,17 +13,17 @@ use quorate_wire::message::{
 use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
 
 use super::change::{self, DELETE, Edit, Mode, SET};
-use super::loggers;
-use super::resource::{ResourceType, Target, invalid_request};
-use super::schema::MIN_INSYNC_REPLICAS;
-use crate::activation::Role;
-use crate::authorizer::{Access, Operation};
-use crate::balance;
-use crate::error::{ApiError, code};
+use super::resource::{Target, invalid_request};
+use super::{loggers, plan_keys};
+use crate::brokers::Brokers;
 use crate::partitions::StaleElrs;
-use crate::records::Records;
-use crate::request::{Api, Responder};
+use crate::settings::resource::ResourceType;
+use crate::settings::schema::MIN_INSYNC_REPLICAS;
 use crate::turn::Turn;
+use crate::turn::authorizer::{Access, Operation};
+use crate::turn::error::{ApiError, code};
+use crate::turn::records::Records;
+use crate::turn::request::{Api, Responder};
 
 type Results = Vec<AlterConfigsResourceResponse>;
 
@@ -86,8 +86,10 @@ impl Alteration for IncrementalAlterConfigsRequest {
 }
 
 /// Handles both APIs. A standby responds too if no resource needs the active controller.
+/// `on_changed` runs after the records have been appended.
 pub(crate) fn alter<R: Alteration>(
-    role: &mut Role,
+    brokers: Result<&mut Brokers, ApiError>,
+    on_changed: impl FnOnce(&Turn<'_, '_>),
     turn: &mut Turn<'_, '_>,
     responder: Responder<R>,
 ) {
@@ -95,8 +97,8 @@ pub(crate) fn alter<R: Alteration>(
     let Screened { mut results, changes, levels } = screen(turn, &responder.access(turn), request);
     let is_local = changes.is_empty();
     if !is_local {
-        let active = match role.active(turn) {
-            Ok(active) => active,
+        let brokers = match brokers {
+            Ok(brokers) => brokers,
             Err(error) => return responder.respond_now(turn, Err(error)),
         };
         let is_forwarded = responder.reply.envelope.is_some();
@@ -111,12 +113,12 @@ pub(crate) fn alter<R: Alteration>(
         if let Err(error) = written {
             return responder.respond(turn, Err(error));
         }
-        let brokers = changes.iter().filter(|(target, _)| target.kind == ResourceType::Broker);
-        for broker in brokers.filter_map(|(target, _)| target.name.parse().ok()) {
-            active.brokers.update_demotion(turn, broker);
-            active.balancer.update_draining(turn.latest(), broker);
+        let changed = changes.iter().filter(|(target, _)| target.kind == ResourceType::Broker);
+        for broker in changed.filter_map(|(target, _)| target.name.parse().ok()) {
+            brokers.update_demotion(turn, broker);
+            brokers.update_draining(turn.latest(), broker);
         }
-        active.balancer.on_configs_changed(turn);
+        on_changed(turn);
     }
     if !request.validate_only() {
         loggers::apply(turn, &levels);
@@ -213,7 +215,7 @@ fn authorize<R: Alteration>(
         let last: BTreeMap<_, _> = edits.iter().map(|edit| (edit.name, edit)).collect();
         let set = last.into_values().filter(|edit| edit.operation == SET);
         let values = set.filter_map(|edit| Some((edit.name, edit.value?)));
-        balance::requests::authorize(turn.latest(), access, values)?;
+        plan_keys::authorize(turn.latest(), access, values)?;
     }
     Ok(())
 }

@@ -7,18 +7,17 @@ use quorate_core::NodeId;
 use quorate_maintenance::flags;
 use quorate_wire::codec::MAX_STRING_LEN;
 
-use super::catalog::{self, Type};
-use super::node::NodeConfigs;
-use super::resource::{
-    Configs, ResourceType, Target, check_topic_name, invalid_config, invalid_request,
-};
-use super::schema::MIN_INSYNC_REPLICAS;
+use super::resource::{Target, check_topic_name, invalid_config, invalid_request};
 use super::validation::check_topic_change;
-use super::values::{Kind, parse_list};
-use super::{client_metrics, groups};
-use crate::error::{ApiError, code};
+use super::{client_metrics, plan_keys};
+use crate::settings::catalog::{self, Type};
+use crate::settings::node::NodeConfigs;
+use crate::settings::resource::{Configs, ResourceType};
+use crate::settings::schema::MIN_INSYNC_REPLICAS;
+use crate::settings::values::{Kind, parse_list};
+use crate::settings::{groups, hash_order};
 use crate::turn::Turn;
-use crate::{balance, hash_order};
+use crate::turn::error::{ApiError, code};
 
 pub(super) const SET: i8 = 0;
 pub(super) const DELETE: i8 = 1;
@@ -69,8 +68,7 @@ pub(super) fn plan<'a>(
         updates.extend(unnamed.into_keys().map(|name| (name, None)));
     }
     if target.kind == ResourceType::Broker {
-        balance::requests::check(turn.latest(), target.name, &mut updates)
-            .map_err(invalid_config)?;
+        plan_keys::check(turn.latest(), target.name, &mut updates).map_err(invalid_config)?;
     }
 
     let mut new = old.clone();

@@ -3,10 +3,11 @@
 use quorate_metadata::values::trim;
 use regex_syntax::ast::{self, Ast, ClassSetItem, GroupKind, RepetitionKind, RepetitionRange};
 
-use super::catalog;
-use super::resource::{Configs, ResourceType, invalid_config, invalid_request};
-use super::values::{parse_int, parse_list};
-use crate::error::ApiError;
+use super::resource::{invalid_config, invalid_request};
+use crate::settings::catalog;
+use crate::settings::resource::{Configs, ResourceType};
+use crate::settings::values::{parse_int, parse_list};
+use crate::turn::error::ApiError;
 
 const SELECTORS: [&str; 6] = [
     "client_instance_id",

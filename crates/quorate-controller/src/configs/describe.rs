@@ -8,15 +8,17 @@ use quorate_wire::message::{
     DescribeConfigsResult, DescribeConfigsSynonym,
 };
 
-use super::catalog::{self, Entry, Scope};
-use super::node::{self, NodeConfigs, Synonym};
-use super::resource::{ResourceType, Target, check_topic_name, invalid_request};
-use super::values::parse_list;
-use super::{Source, groups, loggers, schema};
-use crate::authorizer::{Access, Operation};
-use crate::error::{ApiError, code};
-use crate::request::Responder;
+use super::loggers;
+use super::resource::{Target, check_topic_name, invalid_request};
+use crate::settings::catalog::{self, Entry, Scope};
+use crate::settings::node::{self, NodeConfigs, Synonym};
+use crate::settings::resource::{ResourceType, Source};
+use crate::settings::values::parse_list;
+use crate::settings::{groups, schema};
 use crate::turn::Turn;
+use crate::turn::authorizer::{Access, Operation};
+use crate::turn::error::{ApiError, code};
+use crate::turn::request::Responder;
 
 /// The memory limit of a response. A few bytes of a request can ask for hundreds of configs.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 32 << 20;

@@ -4,21 +4,11 @@ use std::collections::BTreeMap;
 
 use super::change::{APPEND, DELETE, Edit, SET, SUBTRACT};
 use super::resource::{invalid_config, invalid_request};
-use crate::audit::audit;
-use crate::error::ApiError;
 use crate::turn::Turn;
+use crate::turn::audit::audit;
+use crate::turn::error::ApiError;
 
 const LEVELS: [&str; 6] = ["DEBUG", "ERROR", "FATAL", "INFO", "TRACE", "WARN"];
-
-/// The log levels of the process, which clients read and change with Kafka's config APIs.
-pub trait Loggers: Send {
-    /// Returns the effective level of each logger by name, including `root`.
-    fn levels(&self) -> BTreeMap<String, String>;
-
-    /// Sets a listed logger to `FATAL`, `ERROR`, `WARN`, `INFO`, `DEBUG` or `TRACE`. With `None`,
-    /// the logger inherits its level again.
-    fn set_level(&mut self, logger: &str, level: Option<&str>);
-}
 
 pub(super) fn levels(turn: &Turn<'_, '_>) -> BTreeMap<String, String> {
     turn.requests.loggers.as_ref().map(|loggers| loggers.levels()).unwrap_or_default()

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use quorate_metadata::Metadata;
 
-use super::resource::ResourceType;
-use super::{catalog, schema};
+use crate::settings::resource::ResourceType;
+use crate::settings::{catalog, schema};
 
 /// The most resources that a message names.
 const MAX_NAMED: usize = 3;

@@ -1,40 +1,12 @@
 //! The resources that have configs.
 
-use std::collections::BTreeMap;
-
 use quorate_metadata::Metadata;
 
-use super::catalog;
-use crate::authorizer::{Access, Operation, Resource};
-use crate::error::{ApiError, code};
-use crate::{hash_order, topics};
-
-/// The configs that a resource sets, by name.
-pub(super) type Configs<'a> = BTreeMap<&'a str, &'a str>;
-
-/// A resource type, with its number in the protocol and in ConfigRecord.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum ResourceType {
-    Topic = 2,
-    Broker = 4,
-    Logger = 8,
-    ClientMetrics = 16,
-    Group = 32,
-}
-
-impl ResourceType {
-    pub(super) fn from_code(code: i8) -> Option<ResourceType> {
-        use ResourceType::*;
-        [Topic, Broker, Logger, ClientMetrics, Group].into_iter().find(|kind| *kind as i8 == code)
-    }
-
-    /// Returns the first config that this type does not have.
-    pub(super) fn unknown_name<'a>(self, configs: &Configs<'a>) -> Option<&'a str> {
-        let names = configs.keys().map(|name| (*name, ()));
-        let names = hash_order::collect(names, hash_order::DEFAULT_CAPACITY);
-        names.into_iter().map(|(name, ())| name).find(|name| catalog::find(self, name).is_none())
-    }
-}
+use crate::settings::catalog;
+use crate::settings::resource::{Configs, ResourceType};
+use crate::topics;
+use crate::turn::authorizer::{Access, Operation, Resource};
+use crate::turn::error::{ApiError, code};
 
 /// A resource. For brokers, the empty name is the default of all nodes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 
 use quorate_metadata::values::parse_bool;
 
-use super::node::NodeConfigs;
-use super::resource::{ResourceType, invalid_config};
-use super::values::{Invalid, parse_int, parse_list};
-use super::{catalog, schema};
-use crate::error::ApiError;
-use crate::turn::Turn;
-use crate::{ControllerConfig, kafka3};
+use super::resource::invalid_config;
+use crate::settings::node::NodeConfigs;
+use crate::settings::resource::ResourceType;
+use crate::settings::values::{Invalid, parse_int, parse_list};
+use crate::settings::{ControllerConfig, catalog, schema};
+use crate::turn::error::ApiError;
+use crate::turn::{Turn, kafka3};
 
 /// A local retention with this value equals the total retention (KIP-405).
 const SAME_AS_TOTAL: i64 = -2;

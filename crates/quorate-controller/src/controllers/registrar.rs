@@ -11,11 +11,10 @@ use quorate_wire::Uuid;
 use quorate_wire::message::{ControllerRegistrationRequest, RegisteredFeature, RegisteredListener};
 use tracing::warn;
 
-use crate::active::Active;
-use crate::error::code;
 use crate::features::supported;
-use crate::quorum::decode_response;
 use crate::turn::Turn;
+use crate::turn::error::code;
+use crate::turn::quorum::decode_response;
 
 const VERSION: i16 = 0;
 const PLAINTEXT: i16 = 0;
@@ -57,17 +56,16 @@ impl Registrar {
     }
 
     /// Writes the record if this node is the active controller, and asks the leader otherwise.
-    pub(crate) fn attempt(&mut self, active: Option<&mut Active>, turn: &mut Turn<'_, '_>) {
+    pub(crate) fn attempt(&mut self, is_active: bool, turn: &mut Turn<'_, '_>) {
         let request = self.request(turn);
-        match active {
-            Some(active) => {
-                let result = super::register(active, turn, &request).map(drop);
-                self.finish(turn.now(), result.map_err(|error| error.message.unwrap_or_default()));
-            }
-            None => match turn.cx.call_leader(VERSION, &request) {
-                Ok(call) => self.in_flight = Some(call),
-                Err(error) => self.finish(turn.now(), Err(error.to_string())),
-            },
+        if is_active {
+            let result = super::register(turn, &request).map(drop);
+            return self
+                .finish(turn.now(), result.map_err(|error| error.message.unwrap_or_default()));
+        }
+        match turn.cx.call_leader(VERSION, &request) {
+            Ok(call) => self.in_flight = Some(call),
+            Err(error) => self.finish(turn.now(), Err(error.to_string())),
         }
     }
 

@@ -9,9 +9,9 @@ use quorate_metadata::features::{
 use quorate_wire::message::{FeatureUpdateKey, RegisteredFeature, UpdateFeaturesRequest};
 
 use super::supported;
-use crate::error::{ApiError, code};
-use crate::hash_order;
+use crate::settings::hash_order;
 use crate::turn::Turn;
+use crate::turn::error::{ApiError, code};
 
 pub(super) const UPGRADE: i8 = 1;
 const UNSAFE_DOWNGRADE: i8 = 3;

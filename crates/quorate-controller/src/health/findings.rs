@@ -7,10 +7,10 @@ use quorate_maintenance::condition::{Condition, Permission};
 use quorate_metadata::Broker;
 use quorate_wire::message::DescribedAlarm;
 
-use super::incidents::{Replicas, lag_timeout};
+use super::census::{BrokerCounts, Counts};
+use super::incidents::Replicas;
 use super::{Judge, alarm, format_partitions, partition_name};
-use crate::brokers::{Impairment, Veto};
-use crate::census::{BrokerCounts, Counts};
+use crate::brokers::{Impairment, Veto, lag_timeout};
 
 const MAX_ALARMS: usize = 100;
 

@@ -9,10 +9,9 @@ use quorate_maintenance::condition::Condition;
 use quorate_metadata::{Metadata, PartitionSet};
 use quorate_wire::message::ClusterHealth;
 
+use super::census::Counts;
 use super::{MAX_BROKERS, MAX_EXAMPLES, add_broker, alarm, format_partitions, partition_name};
-use crate::census::Counts;
-use crate::describe_brokers::count;
-use crate::overview::shorten;
+use crate::turn::bounds::{count, shorten};
 
 /// Describes a cluster from its metadata alone, in one pass over all partitions. A broker that
 /// restarts is listed as down.

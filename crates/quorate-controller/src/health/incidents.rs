@@ -6,22 +6,16 @@ use std::time::Duration;
 use quorate_core::Instant;
 use quorate_metadata::{Broker, Metadata};
 
+use super::census::{BrokerCounts, Counts};
 use super::outages::{Cause, Instability, Outages, usual_count};
 use super::shutdowns::Shutdowns;
-use crate::ControllerConfig;
-use crate::brokers::Brokers;
-use crate::census::{BrokerCounts, Counts};
+use crate::brokers::{Brokers, lag_timeout};
+use crate::settings::ControllerConfig;
 
 const INTERVAL: Duration = Duration::from_millis(250);
-const MAX_LAG_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// The time after an orderly shutdown in which a broker may return and catch up.
 const RESTART: Duration = Duration::from_secs(600);
-
-/// The time for which a broker may lag behind the log, and for which it must be in sync to end an
-/// incident. Its replicas may be missing for twice as long.
-pub(crate) fn lag_timeout(config: &ControllerConfig) -> Duration {
-    config.replica_lag.min(MAX_LAG_TIMEOUT)
-}
 
 /// A period in which a broker's replicas were missing, with at most short interruptions.
 pub(super) struct Incident {

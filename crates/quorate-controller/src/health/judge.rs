@@ -4,12 +4,11 @@ use quorate_core::Instant;
 use quorate_maintenance::condition::{Condition, Permission, select_listed};
 use quorate_metadata::{Broker, Metadata};
 
-use super::RETRY;
-use super::incidents::{Incidents, lag_timeout};
-use crate::ControllerConfig;
-use crate::brokers::{Brokers, Impairment};
-use crate::census::Census;
-use crate::turn::Turn;
+use super::census::Census;
+use super::incidents::Incidents;
+use super::{Health, RETRY};
+use crate::brokers::{Brokers, Impairment, lag_timeout};
+use crate::settings::ControllerConfig;
 
 /// All that a controller knows about the brokers at one moment.
 pub(crate) struct Judge<'a> {
@@ -29,10 +28,10 @@ impl<'a> Judge<'a> {
         now: Instant,
         config: &'a ControllerConfig,
         latest: &'a Metadata,
-        census: &'a Census,
-        incidents: &'a Incidents,
+        health: &'a Health,
         brokers: Option<&'a Brokers>,
     ) -> Judge<'a> {
+        let Health { census, incidents, .. } = health;
         let mut running = 0;
         let mut slow = 0;
         for impairment in brokers.iter().flat_map(|brokers| brokers.impairments(latest)) {
@@ -45,13 +44,6 @@ impl<'a> Judge<'a> {
         // One slow broker is never a majority, not even of one.
         let is_cluster_busy = slow >= 2 && 2 * slow > running;
         Judge { now, config, latest, census, incidents, brokers, is_cluster_busy }
-    }
-
-    /// Creates the judge of the active controller.
-    pub(crate) fn of_active(turn: &'a Turn<'_, '_>, brokers: &'a Brokers) -> Judge<'a> {
-        let census = &turn.requests.census;
-        let incidents = &turn.requests.health.incidents;
-        Judge::new(turn.now(), turn.config, turn.latest(), census, incidents, Some(brokers))
     }
 
     pub(crate) fn condition(&self, broker: &Broker) -> Condition {

@@ -12,22 +12,21 @@ use quorate_wire::message::{
 
 use super::change::{RECOVERED, RECOVERING};
 use super::updater::{Target, Updater};
-use crate::active::Active;
 use crate::brokers::Brokers;
-use crate::error::{ApiError, code};
-use crate::request::Responder;
 use crate::turn::Turn;
+use crate::turn::error::{ApiError, code};
+use crate::turn::request::Responder;
 
 /// The broker epoch of an ISR member whose epoch the leader does not know.
 const UNKNOWN_EPOCH: i64 = -1;
 
 pub(crate) fn alter_partition(
-    active: &mut Active,
+    brokers: &mut Brokers,
     turn: &mut Turn<'_, '_>,
     responder: Responder<AlterPartitionRequest>,
 ) {
     let pending = PendingAlteration { responder, topics: Vec::new(), partitions: Vec::new() };
-    pending.step(&mut active.brokers, turn);
+    pending.step(brokers, turn);
 }
 
 /// An AlterPartition request and its results so far.

@@ -13,9 +13,9 @@ use quorate_wire::metadata::PartitionChangeRecord;
 use tracing::warn;
 
 use super::updater::{Election, Target, Updater};
-use crate::active::Active;
-use crate::error::{ApiError, code};
+use crate::brokers::Brokers;
 use crate::turn::Turn;
+use crate::turn::error::{ApiError, code};
 
 /// The limit of one request, which is handled in one event. Brokers send at most 2,250.
 const MAX_ASSIGNMENTS: usize = 10_000;
@@ -23,7 +23,7 @@ const MAX_ASSIGNMENTS: usize = 10_000;
 /// Records the assignments. A replica that moves to or from an offline directory leaves the ISR and
 /// the ELR.
 pub(crate) fn assign_directories(
-    active: &mut Active,
+    brokers: &mut Brokers,
     turn: &mut Turn<'_, '_>,
     request: &AssignReplicasToDirsRequest,
 ) -> Result<AssignReplicasToDirsResponse, ApiError> {
@@ -31,7 +31,7 @@ pub(crate) fn assign_directories(
         return Err(ApiError::bare(code::UNSUPPORTED_VERSION));
     }
     let (latest, broker) = (turn.latest(), request.broker_id);
-    let registration = active.brokers.check_epoch(latest, broker, request.broker_epoch)?;
+    let registration = brokers.check_epoch(latest, broker, request.broker_epoch)?;
     let topics = request.directories.iter().flat_map(|directory| &directory.topics);
     let count: usize = topics.map(|topic| topic.partitions.len().max(1)).sum();
     if count.max(request.directories.len()) > MAX_ASSIGNMENTS {
@@ -73,7 +73,7 @@ pub(crate) fn assign_directories(
         });
     }
 
-    let (removals, replaced) = active.brokers.removals_and_replaced();
+    let (removals, replaced) = brokers.removals_and_replaced();
     let mut updater = Updater::new(turn, removals);
     let mut stranded = Vec::new();
     for (partition, directory) in assignments.into_values() {
@@ -90,7 +90,7 @@ pub(crate) fn assign_directories(
         }
     }
     let records = updater.into_records();
-    active.brokers.append(turn, records)?;
+    brokers.append(turn, records)?;
     if let Some(first) = stranded.first() {
         warn!(
             broker,

@@ -12,16 +12,15 @@ use quorate_wire::message::{
 };
 
 use super::updater::{Election, Target, Updater};
-use crate::active::Active;
-use crate::audit::audit;
 use crate::brokers::Brokers;
-use crate::error::{ApiError, MAX_MESSAGES, code};
-use crate::request::Responder;
 use crate::turn::Turn;
+use crate::turn::audit::audit;
+use crate::turn::error::{ApiError, MAX_MESSAGES, code};
+use crate::turn::request::Responder;
 
 /// Validates an ElectLeaders request and queues it.
 pub(crate) fn elect_leaders(
-    active: &mut Active,
+    brokers: &mut Brokers,
     turn: &mut Turn<'_, '_>,
     responder: Responder<ElectLeadersRequest>,
 ) {
@@ -42,7 +41,7 @@ pub(crate) fn elect_leaders(
             let unclean = election == Election::Unclean;
             audit!(turn, unclean, topics, "request to elect partition leaders");
             let progress = Progress { election, ..Progress::default() };
-            active.brokers.queue_election(PendingElection { responder, progress });
+            brokers.queue_election(PendingElection { responder, progress });
         }
         Err(error) => responder.respond_now(turn, Err(error)),
     }

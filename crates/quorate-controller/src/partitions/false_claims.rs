@@ -20,7 +20,7 @@ use quorate_wire::metadata::{
 use tracing::warn;
 
 use crate::configs::parse_min_insync_replicas;
-use crate::configs::schema::MIN_INSYNC_REPLICAS;
+use crate::settings::schema::MIN_INSYNC_REPLICAS;
 
 /// The evidence of false claims in the records since the last loaded snapshot.
 #[derive(Default)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_metadata::{Partition, PartitionId, Topic};
+use quorate_metadata::{Metadata, Partition, PartitionId, Topic};
 use quorate_wire::message::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -10,13 +10,13 @@ use quorate_wire::message::{
 
 use super::reassignments::{Assignment, without};
 use super::updater::{Election, Target, Updater};
-use crate::active::Active;
-use crate::audit::audit;
+use crate::brokers::Brokers;
 use crate::configs;
-use crate::error::{ApiError, MAX_MESSAGES, code};
-use crate::request::Responder;
 use crate::topics::{Assigner, check_batch_size};
 use crate::turn::Turn;
+use crate::turn::audit::audit;
+use crate::turn::error::{ApiError, MAX_MESSAGES, code};
+use crate::turn::request::Responder;
 
 /// The most partitions of one topic whose new replicas an audit line lists.
 const MAX_AUDITED: usize = 100;
@@ -40,9 +40,19 @@ impl Move<'_> {
     }
 }
 
+/// The plan of moves, which gives way to a client's reassignments. A higher layer runs it.
+pub(crate) trait RunningPlan {
+    /// Whether a client's reassignment changes a running move, or would make the plan repeat one.
+    fn conflicts(&self, latest: &Metadata, id: PartitionId, target: &[i32]) -> bool;
+
+    /// Appends the record that pauses the plan.
+    fn pause(&mut self, turn: &mut Turn<'_, '_>) -> Result<(), ApiError>;
+}
+
 /// Handles AlterPartitionReassignments.
 pub(crate) fn reassign(
-    active: &mut Active,
+    brokers: &mut Brokers,
+    plan: &mut dyn RunningPlan,
     turn: &mut Turn<'_, '_>,
     responder: Responder<AlterPartitionReassignmentsRequest>,
 ) {
@@ -51,16 +61,17 @@ pub(crate) fn reassign(
         return responder.respond_now(turn, Ok(Default::default()));
     }
     let result = responder.check_timeout(turn, request.timeout_ms);
-    let result = result.and_then(|()| reassign_all(active, turn, request));
+    let result = result.and_then(|()| reassign_all(brokers, plan, turn, request));
     responder.respond(turn, result);
 }
 
 fn reassign_all(
-    active: &mut Active,
+    brokers: &mut Brokers,
+    plan: &mut dyn RunningPlan,
     turn: &mut Turn<'_, '_>,
     request: &AlterPartitionReassignmentsRequest,
 ) -> Result<AlterPartitionReassignmentsResponse, ApiError> {
-    let assigner = Assigner::new(active, turn);
+    let assigner = Assigner::new(brokers, turn);
     let may_resize = request.allow_replication_factor_change;
     let (mut moves, mut responses) = (BTreeMap::new(), Vec::new());
     let (mut replicas, mut errors) = (0, 0);
@@ -98,10 +109,11 @@ fn reassign_all(
         responses.push(ReassignableTopicResponse { name, partitions, ..Default::default() });
     }
 
-    let interferes = moves.values().filter(|it| !it.is_repeat()).any(|it| {
-        active.balancer.conflicts(turn.latest(), it.partition.id(), &it.assignment.target())
-    });
-    let mut updater = Updater::new(turn, active.brokers.removals());
+    let interferes = moves
+        .values()
+        .filter(|it| !it.is_repeat())
+        .any(|it| plan.conflicts(turn.latest(), it.partition.id(), &it.assignment.target()));
+    let mut updater = Updater::new(turn, brokers.removals());
     for Move { partition, assignment, isr } in moves.values() {
         let election = if isr.is_some() { Election::Configured } else { Election::Clean };
         let (assignment, isr) = (Some(assignment), isr.as_deref());
@@ -113,9 +125,9 @@ fn reassign_all(
     if interferes {
         // The pause comes first, so that no later leader undoes the client's change.
         turn.check_atomic(&records)?;
-        active.balancer.pause(turn)?;
+        plan.pause(turn)?;
     }
-    active.brokers.append_atomic(turn, records)?;
+    brokers.append_atomic(turn, records)?;
     for own in targets.chunk_by(|a, b| a.0.topic == b.0.topic) {
         let topic = turn.latest().topic(own[0].0.topic).map(|it| it.name());
         let (partitions, cancelled) = (own.len(), own.iter().filter(|it| it.1).count());

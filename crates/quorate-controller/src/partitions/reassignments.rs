@@ -8,13 +8,11 @@ use quorate_wire::message::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 
-use crate::active::Active;
-use crate::error::ApiError;
 use crate::turn::Turn;
+use crate::turn::error::ApiError;
 
 /// Lists each requested reassignment once. Unknown topics and partitions are left out.
 pub(crate) fn list_reassignments(
-    _: &mut Active,
     turn: &mut Turn<'_, '_>,
     request: &ListPartitionReassignmentsRequest,
 ) -> Result<ListPartitionReassignmentsResponse, ApiError> {

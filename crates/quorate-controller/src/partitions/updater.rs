@@ -16,7 +16,7 @@ use super::change::{Change, Rules};
 use super::reassignments::{Assignment, without};
 use crate::brokers::{Floor, Removals};
 use crate::configs;
-use crate::placement::default_directory;
+use crate::topics::placement::default_directory;
 use crate::turn::Turn;
 
 /// The changes that an operation requests, beyond those that broker availability requires.

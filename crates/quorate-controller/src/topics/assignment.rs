@@ -7,10 +7,10 @@ use quorate_wire::Uuid;
 use quorate_wire::message::{CreatableTopic, CreatePartitionsTopic};
 use quorate_wire::metadata::{MetadataRecord, PartitionRecord};
 
-use crate::ControllerConfig;
-use crate::active::Active;
-use crate::error::{ApiError, code};
-use crate::placement::{Candidate, Placer, default_directory};
+use super::placement::{Candidate, Placer, default_directory};
+use crate::brokers::Brokers;
+use crate::settings::ControllerConfig;
+use crate::turn::error::{ApiError, code};
 use crate::turn::{Sink, Turn};
 
 /// The partition count or replication factor that selects the default.
@@ -57,19 +57,19 @@ pub(super) fn requested_partitions(config: &ControllerConfig, topic: &CreatableT
 }
 
 impl Assigner {
-    pub(crate) fn new(controller: &Active, turn: &mut Turn<'_, '_>) -> Assigner {
+    pub(crate) fn new(state: &Brokers, turn: &mut Turn<'_, '_>) -> Assigner {
         let seed = turn.random();
         let latest = turn.latest();
         let count = latest.summary().broker_count();
         let (mut brokers, mut candidates) = (Vec::with_capacity(count), Vec::with_capacity(count));
         for broker in latest.brokers() {
             let (id, is_cordoned) = (broker.id(), is_cordoned(broker));
-            let is_active = controller.is_active_broker(broker);
+            let is_active = state.is_active(broker);
             let directory = default_directory(Some(broker));
             brokers.push(Registered { id, is_active, is_cordoned, directory });
             // The flag stays set after the shutdown, when the broker counts as any fenced one.
             let is_shutting_down = broker.in_controlled_shutdown() && !broker.is_fenced();
-            if !is_cordoned && !is_shutting_down && !controller.balancer.is_draining(id) {
+            if !is_cordoned && !is_shutting_down && !state.draining().contains(&id) {
                 candidates.push(Candidate { id, rack: broker.rack(), is_active });
             }
         }
@@ -79,7 +79,7 @@ impl Assigner {
             demoted: brokers
                 .iter()
                 .map(|it| it.id)
-                .filter(|&id| controller.is_demoted(id))
+                .filter(|&id| state.removals().demoted.contains(&id))
                 .collect(),
             brokers,
             has_directories: turn.metadata_version().supports_directories(),

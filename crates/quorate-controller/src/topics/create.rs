@@ -14,14 +14,15 @@ use tracing::warn;
 use super::assignment::{Assigner, Layout, requested_partitions};
 use super::defaults::{TopicDefaults, config_entry};
 use super::{check_batch_size, check_new_name, check_partition_count, deduplicate};
-use crate::active::Active;
-use crate::audit::{audit, log_config};
-use crate::authorizer::{Operation, Resource};
-use crate::configs::schema::{MIN_INSYNC_REPLICAS, TOPIC_CONFIGS};
-use crate::configs::{self, Source, TopicConfigs};
-use crate::error::{ApiError, code};
-use crate::quotas::MutationQuota;
-use crate::request::Responder;
+use crate::brokers::Brokers;
+use crate::configs::{self, TopicConfigs};
+use crate::settings::resource::Source;
+use crate::settings::schema::{MIN_INSYNC_REPLICAS, TOPIC_CONFIGS};
+use crate::turn::audit::{audit, log_config};
+use crate::turn::authorizer::{Operation, Resource};
+use crate::turn::error::{ApiError, code};
+use crate::turn::mutation_quota::MutationQuota;
+use crate::turn::request::Responder;
 use crate::turn::{Sink, Turn};
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -44,12 +45,13 @@ struct NewTopic<'a> {
 
 /// Handles CreateTopics.
 pub(crate) fn create(
-    active: &mut Active,
+    brokers: &Brokers,
+    topic_defaults: &mut TopicDefaults,
     turn: &mut Turn<'_, '_>,
     responder: Responder<CreateTopicsRequest>,
 ) {
     let mut quota = responder.mutation_quota(turn);
-    let mut result = create_all(active, turn, &responder, &mut quota);
+    let mut result = create_all(brokers, topic_defaults, turn, &responder, &mut quota);
     let throttle_time_ms = quota.finish(turn);
     if let Ok(created) = &mut result {
         created.throttle_time_ms = throttle_time_ms;
@@ -58,7 +60,8 @@ pub(crate) fn create(
 }
 
 fn create_all(
-    active: &mut Active,
+    brokers: &Brokers,
+    topic_defaults: &mut TopicDefaults,
     turn: &mut Turn<'_, '_>,
     responder: &Responder<CreateTopicsRequest>,
     quota: &mut MutationQuota,
@@ -94,8 +97,8 @@ fn create_all(
     let counts = allowed.iter().map(|topic| requested_partitions(turn.config, topic));
     check_partition_count(counts, "partitions")?;
 
-    let mut assigner = Assigner::new(active, turn);
-    let defaults = active.topic_defaults.refresh(turn);
+    let mut assigner = Assigner::new(brokers, turn);
+    let defaults = topic_defaults.refresh(turn);
     let mut outcomes = Vec::new();
     for topic in allowed {
         let outcome = validate(turn, &assigner, defaults, topic)

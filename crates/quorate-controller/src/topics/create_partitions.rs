@@ -9,28 +9,28 @@ use quorate_wire::message::{
 
 use super::assignment::{Assigner, Layout};
 use super::{check_batch_size, check_partition_count, deduplicate};
-use crate::active::Active;
-use crate::audit::audit;
-use crate::authorizer::{Operation, Resource};
-use crate::error::{ApiError, code};
-use crate::quotas::MutationQuota;
-use crate::request::Responder;
+use crate::brokers::Brokers;
+use crate::turn::audit::audit;
+use crate::turn::authorizer::{Operation, Resource};
+use crate::turn::error::{ApiError, code};
+use crate::turn::mutation_quota::MutationQuota;
+use crate::turn::request::Responder;
 use crate::turn::{MAX_BATCH_RECORDS, Turn};
 
 /// Handles CreatePartitions.
 pub(crate) fn create_partitions(
-    active: &mut Active,
+    brokers: &Brokers,
     turn: &mut Turn<'_, '_>,
     responder: Responder<CreatePartitionsRequest>,
 ) {
     let mut quota = responder.mutation_quota(turn);
-    let result = create_all(active, turn, &responder, &mut quota);
+    let result = create_all(brokers, turn, &responder, &mut quota);
     let throttle_time_ms = quota.finish(turn);
     responder.respond(turn, result.map(|it| CreatePartitionsResponse { throttle_time_ms, ..it }));
 }
 
 fn create_all(
-    active: &Active,
+    brokers: &Brokers,
     turn: &mut Turn<'_, '_>,
     responder: &Responder<CreatePartitionsRequest>,
     quota: &mut MutationQuota,
@@ -59,7 +59,7 @@ fn create_all(
     });
     check_partition_count(counts, "additional partitions")?;
 
-    let mut assigner = Assigner::new(active, turn);
+    let mut assigner = Assigner::new(brokers, turn);
     let mut valid = Vec::new();
     for topic in allowed {
         let outcome = validate(turn.latest(), &assigner, quota, topic).map(|it| valid.push(it));

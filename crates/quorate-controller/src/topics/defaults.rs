@@ -4,10 +4,11 @@ use quorate_metadata::BROKER_RESOURCE;
 use quorate_wire::codec::PreEncoded;
 use quorate_wire::message::{CreatableTopicConfigs, CreateTopicsResponse};
 
-use crate::configs::schema::TOPIC_CONFIGS;
-use crate::configs::{self, Source, TopicConfigs, check_topic_configs};
-use crate::error::ApiError;
+use crate::configs::{self, TopicConfigs, check_topic_configs};
+use crate::settings::resource::Source;
+use crate::settings::schema::TOPIC_CONFIGS;
 use crate::turn::Turn;
+use crate::turn::error::ApiError;
 
 /// A cache of the inherited configs.
 #[derive(Default)]

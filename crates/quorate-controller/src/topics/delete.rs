@@ -8,23 +8,18 @@ use quorate_wire::message::{DeletableTopicResult, DeleteTopicsRequest, DeleteTop
 use quorate_wire::metadata::{MetadataRecord, RemoveTopicRecord};
 
 use super::deduplicate;
-use crate::active::Active;
-use crate::audit::audit;
-use crate::authorizer::{Operation, Resource};
-use crate::error::{ApiError, code};
-use crate::quotas::MutationQuota;
-use crate::request::Responder;
+use crate::turn::audit::audit;
+use crate::turn::authorizer::{Operation, Resource};
+use crate::turn::error::{ApiError, code};
+use crate::turn::mutation_quota::MutationQuota;
+use crate::turn::request::Responder;
 use crate::turn::{MAX_BATCH_RECORDS, Turn};
 
 /// The name and id in an entry of the request. A valid entry has exactly one of them (KIP-516).
 type Target<'a> = (Option<&'a str>, Uuid);
 
 /// Handles DeleteTopics.
-pub(crate) fn delete(
-    _: &mut Active,
-    turn: &mut Turn<'_, '_>,
-    responder: Responder<DeleteTopicsRequest>,
-) {
+pub(crate) fn delete(turn: &mut Turn<'_, '_>, responder: Responder<DeleteTopicsRequest>) {
     let mut quota = responder.mutation_quota(turn);
     let result = check(turn, &responder).and_then(|()| delete_all(turn, &responder, &mut quota));
     let throttle_time_ms = quota.finish(turn);

@@ -4,7 +4,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_controller::Controller;
+use quorate_controller::{Controller, Hooks};
 use quorate_core::Epoch;
 use quorate_core::message::code::*;
 use quorate_driver::service::ServiceAction;
@@ -14,7 +14,7 @@ use quorate_wire::Uuid;
 use quorate_wire::metadata::{MetadataRecord, TopicRecord};
 
 use crate::fixtures::*;
-use crate::harness::*;
+use crate::harness::{hooked, *};
 use crate::logs;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -31,9 +31,12 @@ fn the_first_leader_bootstraps_once_and_is_active_after_the_commit() {
     let mut config = config();
     config.set("min.insync.replicas", "2").unwrap();
     config.max_idle_interval = SECOND;
-    let mut controller = formatted(FEATURES, config);
     let (sender, epochs) = mpsc::channel();
-    controller.on_active(move |epoch| sender.send(epoch).unwrap());
+    let hooks = Hooks {
+        on_active: Some(Box::new(move |epoch| sender.send(epoch).unwrap())),
+        ..Hooks::default()
+    };
+    let controller = hooked(FEATURES, config, hooks);
     let mut h = Harness::start(controller, 8 << 20);
     h.begin_epoch(NODE);
     let early = h.send(&creation([topic("t", 1, 1)]));
@@ -95,7 +98,7 @@ fn an_interrupted_bootstrap_is_aborted_and_repeated() {
 
 #[test]
 fn an_inherited_transaction_is_aborted_with_or_without_bootstrap_records() {
-    for controller in [Controller::new(config()), formatted(FEATURES, config())] {
+    for controller in [Controller::new(config(), Hooks::default()), formatted(FEATURES, config())] {
         let mut h = Harness::start(controller, 8 << 20);
         h.append(&[feature_level("metadata.version", 25).unwrap()]);
         h.commit();
@@ -109,7 +112,10 @@ fn an_inherited_transaction_is_aborted_with_or_without_bootstrap_records() {
 
 #[test]
 fn a_leader_without_valid_bootstrap_records_writes_nothing_and_resigns() {
-    for controller in [Controller::new(config()), formatted(&[("metadata.version", 3)], config())] {
+    for controller in [
+        Controller::new(config(), Hooks::default()),
+        formatted(&[("metadata.version", 3)], config()),
+    ] {
         let mut h = Harness::start(controller, 8 << 20);
         h.may_resign = true;
         h.elect();
@@ -134,9 +140,14 @@ fn only_the_active_controller_writes_no_ops() {
 
 #[test]
 fn responses_statistics_and_snapshots_wait_for_the_commit() {
-    let mut controller = formatted(FEATURES, config());
     let (sender, counts) = mpsc::channel();
-    controller.on_statistics(move |statistics| sender.send(statistics.partitions).unwrap());
+    let hooks = Hooks {
+        on_statistics: Some(Box::new(move |statistics| {
+            sender.send(statistics.partitions).unwrap()
+        })),
+        ..Hooks::default()
+    };
+    let controller = hooked(FEATURES, config(), hooks);
     let mut h = Harness::start(controller, 8 << 20);
     h.elect();
     add_brokers(&mut h, [broker(1)]);
@@ -230,13 +241,17 @@ fn the_controller_keeps_the_state_machine_contract() {
     let batches =
         batches.map(|batch| batch.iter().map(|record| record.encode(0).unwrap()).collect());
     let view = |controller: &Controller| controller.image().committed();
-    conformance::check(|| Controller::new(config()), view, &batches).unwrap();
+    conformance::check(|| Controller::new(config(), Hooks::default()), view, &batches).unwrap();
 }
 
 /// Returns a node that is replaying its log, and the unsupported level that it reports.
 fn replaying() -> (Harness, mpsc::Receiver<String>) {
-    let (mut controller, (sender, reports)) = (Controller::new(config()), mpsc::channel());
-    controller.on_unsupported_level(move |level| sender.send(level.reason).unwrap());
+    let (sender, reports) = mpsc::channel();
+    let hooks = Hooks {
+        on_unsupported_level: Some(Box::new(move |level| sender.send(level.reason).unwrap())),
+        ..Hooks::default()
+    };
+    let controller = Controller::new(config(), hooks);
     let mut h = Harness::start(controller, 8 << 20);
     commit_level(&mut h, "metadata.version", 33);
     (h, reports)

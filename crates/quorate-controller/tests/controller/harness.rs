@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_controller::{Controller, ControllerConfig};
+use quorate_controller::{Controller, ControllerConfig, Hooks};
 use quorate_core::{Endpoint, Epoch, Instant, ListenerName, NodeId};
 use quorate_driver::service::{
     HostConfig, Principal, ReplyId, RequestContext, ServiceAction, ServiceHost, ServiceInput,
@@ -66,8 +66,17 @@ pub(crate) fn config() -> ControllerConfig {
 
 /// Creates a controller whose directory was formatted with these features.
 pub(crate) fn formatted(features: &[(&str, i16)], config: ControllerConfig) -> Controller {
+    hooked(features, config, Hooks::default())
+}
+
+/// Like [`formatted`], with hooks.
+pub(crate) fn hooked(
+    features: &[(&str, i16)],
+    config: ControllerConfig,
+    hooks: Hooks,
+) -> Controller {
     let records = features.iter().map(|(name, level)| bootstrap::feature_level(name, *level));
-    let mut controller = Controller::new(config);
+    let mut controller = Controller::new(config, hooks);
     controller.bootstrap(&records.collect::<Result<Vec<_>, _>>().unwrap());
     controller
 }
@@ -116,7 +125,7 @@ impl Harness {
             may_resign: false,
             dates_batches: false,
             principal: Principal::anonymous(),
-            standby: Controller::new(config()),
+            standby: Controller::new(config(), Hooks::default()),
             now: Instant::default(),
             epoch: Epoch(0),
             requests: 0,
@@ -248,7 +257,8 @@ impl Harness {
         let snapshot = self.standby.image().snapshot().unwrap();
         let id = snapshot.id();
         let mut batches = std::iter::once(Ok(snapshot.collect::<Vec<_>>()));
-        self.host = ServiceHost::new(Controller::new(config()), HostConfig::new([7; 32]));
+        self.host =
+            ServiceHost::new(Controller::new(config(), Hooks::default()), HostConfig::new([7; 32]));
         self.host.load(&mut SnapshotReader::new(id, 0, &mut batches));
     }
 

@@ -13,6 +13,7 @@ mod fixtures;
 mod forwarding;
 mod harness;
 mod kafka3;
+mod layers;
 mod logs;
 mod placement;
 mod reference;

@@ -1,6 +1,6 @@
 //! The table of APIs, and the reference page that lists them.
 
-use quorate_controller::Controller;
+use quorate_controller::{Controller, Hooks};
 use quorate_core::message::code::*;
 use quorate_driver::service::{ApiSpec, Service};
 use quorate_rpc::api_versions::SERVED;
@@ -32,7 +32,7 @@ fn is_forwardable(api: ApiKey, version: i16) -> bool {
 
 #[test]
 fn the_reference_lists_every_api() {
-    let mut apis = Controller::new(config()).apis();
+    let mut apis = Controller::new(config(), Hooks::default()).apis();
     apis.retain(|spec| ExtensionApi::from_code(spec.key()).is_none());
     apis.extend(SERVED.map(ApiSpec::new));
     apis.sort_by_key(|spec| spec.api.code());

@@ -13,6 +13,7 @@ mod receivers;
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
+use quorate_controller::Hooks;
 use quorate_core::Offset;
 use quorate_core::io::{Event, Input, NotAppended};
 use quorate_driver::service::{HostConfig, ServiceAction, ServiceHost, ServiceInput};
@@ -338,15 +339,16 @@ impl Clients<ServiceHost<Probe>> for Cluster {
             let probe = Probe::new(run.controller(&self.settings, node), node, reports);
             return ServiceHost::new(probe.without_details(), config);
         }
-        let mut controller = self.settings.controller(self.settings.config(node));
+        let mut hooks = Hooks::default();
         if let Some(appearances) = &self.appearances {
-            appearances.attach(&mut controller);
-            Appearances::count(&mut controller, node, self.reporter.clone());
+            appearances.attach(&mut hooks);
+            Appearances::count(&mut hooks, node, self.reporter.clone());
         }
-        self.disks.iter().for_each(|it| it.attach(&mut controller));
+        self.disks.iter().for_each(|it| it.attach(&mut hooks));
         if let Some(receivers) = &self.receivers {
-            receivers.attach(&mut controller);
+            receivers.attach(&mut hooks);
         }
+        let controller = self.settings.controller(self.settings.config(node), hooks);
         ServiceHost::new(Probe::new(controller, node, reports), config)
     }
 

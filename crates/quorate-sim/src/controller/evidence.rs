@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_controller::monitor::{BrokerMonitor, Listener, Observation, ProbeTarget};
-use quorate_controller::{Controller, Evidence};
+use quorate_controller::{Evidence, Hooks};
 
 use super::broker::{Broker, Phase};
 use super::probe::Report;
@@ -35,15 +35,15 @@ pub(super) struct Appearances {
 }
 
 impl Appearances {
-    pub(super) fn attach(&self, controller: &mut Controller) {
+    pub(super) fn attach(&self, hooks: &mut Hooks) {
         let observations = self.shared.clone();
-        controller.set_broker_monitor(Box::new(Monitor { observations, targets: Vec::new() }));
+        hooks.broker_monitor = Some(Box::new(Monitor { observations, targets: Vec::new() }));
     }
 
     /// Counts a controller's early fencings.
-    pub(super) fn count(controller: &mut Controller, node: usize, to: Sender<(usize, Report)>) {
+    pub(super) fn count(hooks: &mut Hooks, node: usize, to: Sender<(usize, Report)>) {
         let mut counted = [0; 4];
-        controller.on_overview(move |overview| {
+        hooks.on_overview = Some(Box::new(move |overview| {
             let counts = [
                 (overview.early_fencings[&Evidence::Refused], Extra::FencedRefused),
                 (overview.early_fencings[&Evidence::Disconnected], Extra::FencedDisconnected),
@@ -55,7 +55,7 @@ impl Appearances {
                     to.send((node, Report::Count(counter))).expect("the clients outlive the nodes");
                 }
             }
-        });
+        }));
     }
 
     /// Starts a false appearance of a broker, and returns it.

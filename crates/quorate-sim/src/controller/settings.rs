@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_controller::{Controller, ControllerConfig};
+use quorate_controller::{Controller, ControllerConfig, Hooks};
 use quorate_metadata::bootstrap::feature_level;
 use quorate_metadata::features::{ELIGIBLE_LEADER_REPLICAS, METADATA_VERSION};
 
@@ -268,12 +268,12 @@ impl Settings {
         config
     }
 
-    pub(super) fn controller(&self, config: ControllerConfig) -> Controller {
+    pub(super) fn controller(&self, config: ControllerConfig, hooks: Hooks) -> Controller {
         let elr = self.has_elr.then_some((ELIGIBLE_LEADER_REPLICAS, 1));
         let levels = [(METADATA_VERSION, self.metadata_version)].into_iter().chain(elr);
         let encode = |(name, level)| feature_level(name, level).expect("the name is short");
         let records: Vec<_> = levels.map(encode).collect();
-        let mut controller = Controller::new(config);
+        let mut controller = Controller::new(config, hooks);
         controller.set_bootstrap_records(&records).expect("the levels are supported");
         controller
     }

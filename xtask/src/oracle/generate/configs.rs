@@ -11,7 +11,7 @@ use crate::oracle::state::State;
 
 /// The resource type, name, value type and default of each config, as listed by Kafka's jars.
 static CATALOG: LazyLock<Vec<Vec<&str>>> = LazyLock::new(|| {
-    let file = crate::step::root().join("crates/quorate-controller/src/configs/catalog.tsv");
+    let file = crate::step::root().join("crates/quorate-controller/src/settings/catalog.tsv");
     let text = std::fs::read_to_string(file).expect("the checkout has the config catalog").leak();
     text.lines().map(|line| line.split('\t').collect()).collect()
 });

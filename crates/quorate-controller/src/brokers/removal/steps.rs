@@ -14,9 +14,9 @@ use tracing::{info, warn};
 use super::{FenceReason, Removals};
 use crate::brokers::offsets::Mark;
 use crate::brokers::{Brokers, Evidence, registration_change};
-use crate::error::ApiError;
 use crate::partitions::Updater;
 use crate::turn::Turn;
+use crate::turn::error::ApiError;
 
 const FENCE: i8 = 1;
 

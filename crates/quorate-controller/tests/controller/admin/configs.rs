@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use quorate_controller::Hooks;
 use quorate_core::message::code::*;
 use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
 
 use super::*;
+use crate::harness::hooked;
 
 /// Parses `key=value` (set), `key!` (delete), `key+items`, `key-items` and `key?` (unknown).
 pub(crate) fn edits(kind: i8, name: &str, edits: &[&str]) -> IncrementalAlterConfigsRequest {
@@ -320,8 +322,8 @@ fn a_standby_changes_its_log_levels_only_for_a_valid_resource() {
             self.0 = level.unwrap().into();
         }
     }
-    let mut controller = formatted(FEATURES, config());
-    controller.set_loggers(Box::new(Root("INFO".into())));
+    let hooks = Hooks { loggers: Some(Box::new(Root("INFO".into()))), ..Hooks::default() };
+    let controller = hooked(FEATURES, config(), hooks);
     let mut h = Harness::start(controller, 8 << 20);
     for (edit, expected) in [
         ("root=WARN", "0"),

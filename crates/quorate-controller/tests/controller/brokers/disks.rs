@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use quorate_balance::Layout;
-use quorate_controller::ControllerConfig;
+use quorate_controller::{ControllerConfig, Hooks};
 use quorate_maintenance::plans::{Disks, Kind, Sizes, State, StoredPlan, layout};
 use quorate_wire::message::*;
 
@@ -66,19 +66,22 @@ fn cluster(directories: &[i64]) -> (Cluster, Hosts) {
     };
     let (mut config, shared) = (harness::config(), Hosts(hosts.0.clone()));
     config.set("quorate.broker.heal.after.ms", "60000").unwrap();
-    let mut controller = harness::formatted(&[("metadata.version", 33), (ELR, 1)], config);
-    controller.set_disk_reader(Box::new(move |inquiry| {
-        let mut host = shared.get(inquiry.broker_id);
-        let accepts = !host.refuses || inquiry.choices.is_empty();
-        host.inquiries += 1;
-        host.choices
-            .extend(inquiry.choices.iter().map(|((_, index), path)| (*index, path.clone())));
-        inquiry.finish(if host.is_silent {
-            Err("timeout".into())
-        } else {
-            Ok((host.response(), accepts))
-        });
-    }));
+    let hooks = Hooks {
+        disk_reader: Some(Box::new(move |inquiry| {
+            let mut host = shared.get(inquiry.broker_id);
+            let accepts = !host.refuses || inquiry.choices.is_empty();
+            host.inquiries += 1;
+            host.choices
+                .extend(inquiry.choices.iter().map(|((_, index), path)| (*index, path.clone())));
+            inquiry.finish(if host.is_silent {
+                Err("timeout".into())
+            } else {
+                Ok((host.response(), accepts))
+            });
+        })),
+        ..Hooks::default()
+    };
+    let controller = harness::hooked(&[("metadata.version", 33), (ELR, 1)], config, hooks);
     let mut harness = Harness::start(controller, 8 << 20);
     harness.elect();
     let mut cluster = Cluster::on(harness);
@@ -91,18 +94,21 @@ pub(super) fn healing_after(delay_ms: &str, set: impl FnOnce(&mut ControllerConf
     let mut config = harness::config();
     assert!(config.set("quorate.broker.heal.after.ms", delay_ms).unwrap());
     set(&mut config);
-    let mut controller = harness::formatted(harness::FEATURES, config);
     let on_disks = Arc::<Mutex<Vec<Vec<i32>>>>::default();
     let shared = on_disks.clone();
-    controller.set_disk_reader(Box::new(move |inquiry| {
-        let mut host = Host { directories: vec![(1000, 1000)], ..Default::default() };
-        for (index, replicas) in (0..).zip(shared.lock().unwrap().iter()) {
-            if replicas.contains(&inquiry.broker_id) {
-                host.replicas.insert(index, (0, 0));
+    let hooks = Hooks {
+        disk_reader: Some(Box::new(move |inquiry| {
+            let mut host = Host { directories: vec![(1000, 1000)], ..Default::default() };
+            for (index, replicas) in (0..).zip(shared.lock().unwrap().iter()) {
+                if replicas.contains(&inquiry.broker_id) {
+                    host.replicas.insert(index, (0, 0));
+                }
             }
-        }
-        inquiry.finish(Ok((host.response(), true)));
-    }));
+            inquiry.finish(Ok((host.response(), true)));
+        })),
+        ..Hooks::default()
+    };
+    let controller = harness::hooked(harness::FEATURES, config, hooks);
     let mut harness = Harness::start(controller, 8 << 20);
     harness.elect();
     let mut cluster = Cluster::on(harness);

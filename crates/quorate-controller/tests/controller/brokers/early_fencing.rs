@@ -5,6 +5,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quorate_controller::Hooks;
 use quorate_controller::monitor::{BrokerMonitor, Listener, Observation, ProbeTarget};
 use quorate_core::message::code::DUPLICATE_BROKER_REGISTRATION;
 use quorate_driver::service::ServiceInput;
@@ -103,8 +104,9 @@ impl Watched {
         properties.iter().for_each(|(key, value)| assert!(config.set(key, value).unwrap()));
         let brokers = ALL.map(|id| (id, (Running, 0))).into();
         let outside = Arc::new(Mutex::new(Outside { brokers, ..Outside::default() }));
-        let mut controller = harness::formatted(FEATURES, config);
-        controller.set_broker_monitor(Box::new(Monitor(outside.clone())));
+        let hooks =
+            Hooks { broker_monitor: Some(Box::new(Monitor(outside.clone()))), ..Hooks::default() };
+        let controller = harness::hooked(FEATURES, config, hooks);
         let mut harness = Harness::start(controller, 8 << 20);
         harness.elect();
         let mut cluster = Watched(Cluster::on(harness), outside);

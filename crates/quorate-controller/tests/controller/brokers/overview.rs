@@ -1,13 +1,18 @@
 use std::sync::mpsc::channel;
 
+use quorate_controller::Hooks;
+
 use super::cluster::*;
 use crate::harness::{self, FEATURES, Harness};
 
 #[test]
 fn the_overview_follows_a_partition_through_an_outage() {
     let (sender, reports) = channel();
-    let mut controller = harness::formatted(FEATURES, harness::config());
-    controller.on_overview(move |overview| sender.send(overview).unwrap());
+    let hooks = Hooks {
+        on_overview: Some(Box::new(move |overview| sender.send(overview).unwrap())),
+        ..Hooks::default()
+    };
+    let controller = harness::hooked(FEATURES, harness::config(), hooks);
     let mut harness = Harness::start(controller, 8 << 20);
     harness.elect();
     let mut cluster = Cluster::on(harness);
@@ -40,8 +45,11 @@ fn the_overview_follows_a_partition_through_an_outage() {
 #[test]
 fn a_broker_that_has_shut_down_counts_until_it_registers_again() {
     let (sender, reports) = channel();
-    let mut controller = harness::formatted(FEATURES, harness::config());
-    controller.on_overview(move |overview| sender.send(overview).unwrap());
+    let hooks = Hooks {
+        on_overview: Some(Box::new(move |overview| sender.send(overview).unwrap())),
+        ..Hooks::default()
+    };
+    let controller = harness::hooked(FEATURES, harness::config(), hooks);
     let mut harness = Harness::start(controller, 8 << 20);
     harness.elect();
     let mut cluster = Cluster::on(harness);

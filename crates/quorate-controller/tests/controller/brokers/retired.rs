@@ -2,6 +2,7 @@
 
 use std::sync::mpsc::channel;
 
+use quorate_controller::Hooks;
 use quorate_maintenance::condition::format_registered;
 use quorate_maintenance::plans::layout;
 use quorate_wire::metadata::{MetadataRecord, RegisterBrokerRecord};
@@ -27,8 +28,11 @@ fn add_retired(cluster: &mut Cluster, count: i32) {
 fn the_overview_and_the_findings_keep_a_failed_broker_behind_a_thousand_retired_ones() {
     for retired in [995, 996, 1500] {
         let (sender, reports) = channel();
-        let mut controller = harness::formatted(FEATURES, harness::config());
-        controller.on_overview(move |overview| sender.send(overview).unwrap());
+        let hooks = Hooks {
+            on_overview: Some(Box::new(move |overview| sender.send(overview).unwrap())),
+            ..Hooks::default()
+        };
+        let controller = harness::hooked(FEATURES, harness::config(), hooks);
         let mut harness = Harness::start(controller, 8 << 20);
         harness.elect();
         let cluster = &mut Cluster::on(harness);

@@ -6,8 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use quorate_controller::Controller;
-use quorate_controller::balance::Inquiry;
+use quorate_controller::{Hooks, Inquiry};
 use quorate_wire::Uuid;
 use quorate_wire::message::{
     ClusterHealth, DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult,
@@ -93,12 +92,12 @@ impl Disks {
         }
     }
 
-    pub(super) fn attach(&self, controller: &mut Controller) {
+    pub(super) fn attach(&self, hooks: &mut Hooks) {
         let [inquiries, reports] = [self.events.0.clone(), self.events.0.clone()];
-        controller.set_disk_reader(Box::new(move |it| {
-            drop(inquiries.send(Event::Inquiry(Box::new(it))))
-        }));
-        controller.on_overview(move |it| drop(reports.send(Event::Health(Box::new(it.health)))));
+        hooks.disk_reader =
+            Some(Box::new(move |it| drop(inquiries.send(Event::Inquiry(Box::new(it))))));
+        hooks.on_overview =
+            Some(Box::new(move |it| drop(reports.send(Event::Health(Box::new(it.health))))));
     }
 
     pub(super) fn is_copying(&self, broker: i32, key: PartitionKey) -> bool {

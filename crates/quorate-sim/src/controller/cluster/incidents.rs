@@ -19,7 +19,7 @@ mod verdict;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quorate_controller::Controller;
+use quorate_controller::{Controller, Hooks};
 use quorate_core::OffsetAndEpoch;
 use quorate_driver::CommittedBatch;
 use quorate_metadata::MetadataImage;
@@ -120,13 +120,13 @@ impl Run {
     pub(super) fn controller(&self, settings: &Settings, node: usize) -> Controller {
         let mut config = settings.config(node);
         self.shape.configure(&mut config);
-        let mut controller = settings.controller(config);
-        self.appearances.attach(&mut controller);
-        self.storage.attach(&mut controller);
+        let mut hooks = Hooks::default();
+        self.appearances.attach(&mut hooks);
+        self.storage.attach(&mut hooks);
         if self.shape.has_http {
-            controller.on_overview(drop);
+            hooks.on_overview = Some(Box::new(drop));
         }
-        controller
+        settings.controller(config, hooks)
     }
 
     pub(super) fn on_batch(&mut self, batch: &CommittedBatch) {

@@ -3,8 +3,7 @@
 use std::ops::Range;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use quorate_controller::Controller;
-use quorate_controller::balance::Inquiry;
+use quorate_controller::{Hooks, Inquiry};
 use quorate_wire::message::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
@@ -56,10 +55,10 @@ impl Receivers {
         }
     }
 
-    pub(super) fn attach(&self, controller: &mut Controller) {
+    pub(super) fn attach(&self, hooks: &mut Hooks) {
         if let Some((sender, _)) = &self.inquiries {
             let sender = sender.clone();
-            controller.set_disk_reader(Box::new(move |inquiry| drop(sender.send(inquiry))));
+            hooks.disk_reader = Some(Box::new(move |inquiry| drop(sender.send(inquiry))));
         }
     }
 

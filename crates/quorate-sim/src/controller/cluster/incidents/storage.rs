@@ -6,8 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use quorate_controller::Controller;
-use quorate_controller::balance::Inquiry;
+use quorate_controller::{Hooks, Inquiry};
 use quorate_maintenance::plans::Name;
 use quorate_wire::Uuid;
 use quorate_wire::message::{
@@ -59,9 +58,9 @@ impl Storage {
         }
     }
 
-    pub(super) fn attach(&self, controller: &mut Controller) {
+    pub(super) fn attach(&self, hooks: &mut Hooks) {
         let sender = self.inquiries.0.clone();
-        controller.set_disk_reader(Box::new(move |inquiry| drop(sender.send(inquiry))));
+        hooks.disk_reader = Some(Box::new(move |inquiry| drop(sender.send(inquiry))));
     }
 
     pub(super) fn fill(&mut self, broker: usize, since: Micros, until: Micros) {
