@@ -2,6 +2,7 @@
 
 pub mod copying;
 pub mod directories;
+pub mod proposal;
 pub mod risks;
 
 use std::collections::BTreeMap;
@@ -28,16 +29,6 @@ pub enum Task<'a> {
 
 impl<'a> Task<'a> {
     /// The kind of the stored plan.
-    pub fn name(self) -> &'static str {
-        match self {
-            Task::Rebalance => "rebalance",
-            Task::Repair => "repair",
-            Task::Drain(_) => "drain",
-            Task::Factor(..) => "replicas",
-        }
-    }
-
-    /// The same as [`Task::name`], for the stored plan.
     pub fn kind(self) -> Kind {
         match self {
             Task::Rebalance => Kind::Rebalance,
@@ -55,7 +46,7 @@ impl<'a> Task<'a> {
     /// Returns the planner's input without sizes, and warnings. `in_file` is the brokers' static
     /// `min.insync.replicas`. The `unfit` brokers neither gain nor lose replicas, which the warnings
     /// do not mention.
-    pub fn layout(
+    fn layout(
         self,
         metadata: &Metadata,
         in_file: Option<usize>,

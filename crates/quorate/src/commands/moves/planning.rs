@@ -5,28 +5,25 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, Read as _, Write};
 use std::path::{Path, PathBuf};
 
-use quorate_balance::{BrokerState, Layout, MAX_LAYOUT_BYTES, Plan};
-use quorate_core::wording::join_ids;
-use quorate_maintenance::flags::{DRAINING, is_demoted};
-use quorate_maintenance::planning::{Task, risks};
-use quorate_maintenance::plans::{
-    DEFAULT_RATE, Placements, Sizes, StoredPlan, arrivals, config_record, hold,
+use quorate_balance::{Layout, MAX_LAYOUT_BYTES};
+use quorate_maintenance::flags::DRAINING;
+use quorate_maintenance::planning::Task;
+use quorate_maintenance::planning::proposal::{
+    Draft, ELECT, Evidence, Findings, Proposal, Request, propose,
 };
-use quorate_metadata::{BROKER_RESOURCE, Metadata, NO_LEADER};
+use quorate_maintenance::plans::{DEFAULT_RATE, Placements, config_record};
+use quorate_metadata::{BROKER_RESOURCE, Metadata};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
 use super::scope::Scope;
-use super::sizes::{Findings, Survey};
+use super::sizes::Survey;
 use super::{Flags, now_ms, status};
 use crate::client::Controllers;
 use crate::commands::broker::warn;
 use crate::failure::Failure;
 use crate::terminal::{confirm, note, say};
 use crate::units::count;
-
-const ELECT: &str =
-    "run `kafka-leader-election.sh --election-type preferred --all-topic-partitions`";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Options {
@@ -77,7 +74,11 @@ impl Options {
         let mut layout = Layout::from_json(&text).map_err(|error| failed(&error))?;
         layout.repair_only |= repair_only;
         scope.apply(&mut layout)?;
-        let (.., report) = self.plan(&layout, &Sizes::default(), Vec::new(), out)?;
+        note_if_large(layout.partitions.len());
+        let mut warnings = Vec::new();
+        let draft = Draft::new(layout, &Findings::default(), self.rate, &mut warnings);
+        warn(&warnings);
+        let report = self.show_draft(&draft?, false, warnings, out)?;
         self.finish(&report, out)
     }
 
@@ -101,38 +102,37 @@ impl Options {
         }
         // Topics may have been created during the measurement.
         let metadata = cluster.metadata()?;
-        let findings = survey.as_ref().map(|survey| survey.findings(&metadata));
-        let (mut layout, mut warnings) =
-            self.layout(&cluster, &metadata, task, scope, findings.as_ref())?;
-        warnings.extend(due_elections(&metadata));
-        let has_unread = findings.as_ref().is_some_and(|findings| !findings.unread.is_empty());
-        let sizes = findings.map(|findings| findings.sizes).unwrap_or_default();
-        warnings.extend(spare_demoted(&metadata, task, &sizes, &mut layout));
-        let planned = self.plan(&layout, &sizes, warnings, out);
-        let (plan, placements, mut report) = planned.map_err(|failure| {
-            if has_unread {
-                return failure
-                    .next("the brokers whose disks cannot be read count as held; see above");
-            }
-            failure
-        })?;
+        let disks = survey.as_ref().map(|survey| survey.findings(&metadata));
+        let topics = scope.select(metadata.topics(None).map(|topic| topic.name()))?;
+        let request = Request {
+            task,
+            seed: RandomState::new().hash_one(()),
+            rate: self.rate,
+            min_isr: self.min_isr.map(usize::from),
+            topics: Some(&topics),
+            traffic: scope.traffic,
+            allows_mixed_racks: scope.allow_mixed_racks,
+        };
+        let unfit = cluster.unfit_receivers(&metadata)?;
+        let evidence = Evidence { metadata: &metadata, unfit, disks: disks.as_ref() };
+        note_if_large(metadata.partition_count());
+        let mut warnings = Vec::new();
+        let proposal = propose(&request, evidence, &mut warnings);
+        warn(&warnings);
+        let Proposal { draft, stored } = proposal?;
+        let has_sizes = disks.is_some_and(|disks| !disks.sizes.0.is_empty());
+        let mut report = self.show_draft(&draft, has_sizes, warnings, out)?;
         if self.dry_run {
             return self.finish(&report, out);
         }
-        self.check(task, scope, &layout, &plan)?;
+        let mut stored = stored?;
+        let plan = &draft.plan;
 
         let drained = metadata.brokers().map(|it| it.id()).filter(|id| task.drained().contains(id));
         let mark = |id: i32| {
             config_record(BROKER_RESOURCE, &id.to_string(), DRAINING.key, Some("true".to_owned()))
         };
         let mut records: Vec<_> = drained.map(mark).collect();
-        let mut stored = StoredPlan::new(
-            &metadata,
-            &layout,
-            &plan,
-            task.kind(),
-            RandomState::new().hash_one(()),
-        );
         for mark in records.iter().filter(|_| !self.flags.json) {
             say(
                 out,
@@ -146,7 +146,7 @@ impl Options {
             self.confirm()?;
         }
         if !plan.moves.is_empty() {
-            survey.iter().try_for_each(|it| place(it, &metadata, &placements, &mut stored))?;
+            survey.iter().try_for_each(|survey| place(survey, &draft.placements))?;
             records.extend(stored.store(&cluster.metadata()?, self.rate, now_ms()));
             report["planId"] = json!(stored.id);
         }
@@ -176,52 +176,6 @@ impl Options {
         check_reached(task, &cluster.metadata()?)
     }
 
-    /// Returns the planner's input, and warnings. Without `findings`, the plan is by counts.
-    fn layout(
-        &self,
-        cluster: &Cluster,
-        metadata: &Metadata,
-        task: Task<'_>,
-        scope: &Scope,
-        findings: Option<&Findings>,
-    ) -> Result<(Layout, Vec<String>), Failure> {
-        let mut unfit = cluster.unfit_receivers(metadata)?;
-        unfit.ignore(task.drained());
-        let mut held = unfit.ids();
-        held.extend(findings.iter().flat_map(|findings| findings.sizes.unread(metadata)));
-        let min_isr = self.min_isr.map(usize::from);
-        let (mut layout, mut warnings) = task.layout(metadata, min_isr, &held)?;
-        warnings.extend(unfit.warnings("neither gains nor loses replicas"));
-        scope.apply(&mut layout)?;
-        let Some(findings) = findings else {
-            warnings.push(
-                "planning by counts, without sizes or free space; --bootstrap-server reads them"
-                    .to_owned(),
-            );
-            return Ok((layout, warnings));
-        };
-        warnings.extend(findings.warnings("gains no replicas"));
-        findings.sizes.apply(&mut layout);
-        let unknown = findings.sizes.pin_unknown(metadata, &mut layout);
-        let Some(first) = unknown.first().map(|index| &layout.partitions[*index]) else {
-            return Ok((layout, warnings));
-        };
-        let subject = format!(
-            "no in-sync replica has reported the size of {}, starting with {}-{}",
-            count(unknown.len() as u64, "partition"),
-            first.topic,
-            first.partition
-        );
-        if matches!(task, Task::Rebalance | Task::Repair) {
-            warnings.push(format!("{subject}; they stay where they are"));
-            return Ok((layout, warnings));
-        }
-        warn(&warnings);
-        Err(Failure::new(subject)
-            .next("nothing was changed; repeat the command once their brokers can be read")
-            .next("with only --bootstrap-controller, it plans by counts, and can fill a disk"))
-    }
-
     pub(super) fn finish(&self, report: &Value, out: &mut dyn Write) -> Result<(), Failure> {
         let out = if self.prints_plan() { &mut io::stderr() } else { out };
         if self.flags.json { say(out, &report.to_string()) } else { Ok(()) }
@@ -239,25 +193,15 @@ impl Options {
             .next("--yes stores it without asking"))
     }
 
-    /// Plans, writes the file, and prints the text. Returns the plan and its JSON report.
-    fn plan(
+    /// Writes the file, and prints the text. Returns the JSON report, which repeats the `warnings`.
+    fn show_draft(
         &self,
-        layout: &Layout,
-        sizes: &Sizes,
+        Draft { layout, plan, placements }: &Draft,
+        has_sizes: bool,
         mut warnings: Vec<String>,
         out: &mut dyn Write,
-    ) -> Result<(Plan, Placements, Value), Failure> {
-        warnings.extend(risks::mixed_racks(layout));
-        warn(&warnings);
-        if layout.partitions.len() > 10_000 {
-            note(&format!("planning for {} partitions", layout.partitions.len()));
-        }
+    ) -> Result<Value, Failure> {
         let shown = warnings.len();
-        let (plan, placements) =
-            sizes.plan(layout).map_err(|error| Failure::new(error.to_string()))?;
-        warnings.extend(
-            risks::warnings(layout, &plan, &placements).chain(self.too_busy(layout, &plan)),
-        );
         if let Some(file) = &self.output {
             if self.prints_plan() {
                 say(out, &plan.to_kafka_json(layout))?;
@@ -281,96 +225,23 @@ impl Options {
         }
         warn(&warnings[shown..]);
         let out = if self.prints_plan() { &mut io::stderr() } else { out };
-        let report = self.preview(layout, &plan, !sizes.0.is_empty(), &warnings, out)?;
-        Ok((plan, placements, report))
-    }
-
-    fn too_busy(&self, layout: &Layout, plan: &Plan) -> Option<String> {
-        let copied = arrivals(layout, plan).into_values().flatten();
-        risks::too_busy(copied.map(|it| (&*it.topic, it.partition, it.write_rate)), self.rate)
-    }
-
-    /// Refuses a plan that would not end, or that a missing rack has distorted.
-    fn check(
-        &self,
-        task: Task<'_>,
-        scope: &Scope,
-        layout: &Layout,
-        plan: &Plan,
-    ) -> Result<(), Failure> {
-        let needs_racks =
-            matches!(task, Task::Rebalance) && !scope.allow_mixed_racks && !plan.moves.is_empty();
-        if let Some(mix) = risks::mixed_racks(layout).filter(|_| needs_racks) {
-            return Err(Failure::new(mix)
-                .next("set broker.rack on all brokers, or pass --allow-mixed-racks"));
-        }
-        match self.too_busy(layout, plan).filter(|_| !matches!(task, Task::Repair)) {
-            Some(reason) => {
-                Err(Failure::new(reason)
-                    .next("nothing was changed; repeat the command with that rate"))
-            }
-            None => Ok(()),
-        }
+        self.preview(layout, plan, has_sizes, &warnings, out)
     }
 }
 
-/// Keeps a drain away from the demoted brokers, which may stop for maintenance, if the others can
-/// take all of it. Returns a warning if such a broker can still gain replicas.
-fn spare_demoted(
-    metadata: &Metadata,
-    task: Task<'_>,
-    sizes: &Sizes,
-    layout: &mut Layout,
-) -> Option<String> {
-    let active = layout.brokers.iter().filter(|broker| broker.state == BrokerState::Active);
-    let demoted =
-        Vec::from_iter(active.map(|broker| broker.id).filter(|id| is_demoted(metadata, *id)));
-    if demoted.is_empty() {
-        return None;
+fn note_if_large(partitions: usize) {
+    if partitions > 10_000 {
+        note(&format!("planning for {partitions} partitions"));
     }
-    if let Task::Drain(_) = task {
-        let mut spared = layout.clone();
-        hold(&mut spared, &demoted);
-        if sizes.plan(&spared).is_ok() {
-            *layout = spared;
-            return None;
-        }
-    }
-    let ids = join_ids(demoted);
-    Some(format!(
-        "demoted brokers can gain replicas, and those moves wait while they are stopped: {ids}"
-    ))
-}
-
-/// Explains why the preview's leaders, which are the preferred ones, differ from the current ones.
-fn due_elections(metadata: &Metadata) -> Option<String> {
-    let due = metadata.partitions(None).filter(|partition| {
-        let Some(preferred) = partition.replicas().first() else { return false };
-        ![*preferred, NO_LEADER].contains(&partition.leader())
-            && partition.isr().contains(preferred)
-            && !is_demoted(metadata, *preferred)
-    });
-    let due = u64::try_from(due.count()).ok().filter(|due| *due > 0)?;
-    Some(format!(
-        "Leaders counts the preferred leaders, and their election is due in {}; wait for \
-         auto.leader.rebalance.enable, or {ELECT}",
-        count(due, "partition")
-    ))
 }
 
 /// Tells the receivers their directories, in case the controller cannot.
-fn place(
-    survey: &Survey,
-    metadata: &Metadata,
-    placements: &Placements,
-    stored: &mut StoredPlan,
-) -> Result<(), Failure> {
+fn place(survey: &Survey, placements: &Placements) -> Result<(), Failure> {
     for (&id, placement) in placements {
         if let Some(code) = survey.assign(id, &placement.choices)? {
             return Err(Failure::new(format!("broker {id} refuses the choice of its log directories with {code}, and its own choice could fill one"))
                 .next("the principal of --broker-config needs ALTER on the cluster"));
         }
-        stored.set_placed(id, metadata.broker(id).map(|it| it.epoch()), placement);
     }
     Ok(())
 }

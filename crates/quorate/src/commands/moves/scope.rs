@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use glob::Pattern;
 use quorate_balance::Layout;
+use quorate_maintenance::planning::proposal::pin_other_topics;
 
 use crate::failure::Failure;
 
@@ -51,7 +52,7 @@ impl Scope {
 
     pub(super) fn apply(&self, layout: &mut Layout) -> Result<(), Failure> {
         let selected = self.select(layout.partitions.iter().map(|it| it.topic.clone()))?;
-        layout.partitions.iter_mut().for_each(|it| it.pinned |= !selected.contains(&it.topic));
+        pin_other_topics(layout, &selected);
         layout.traffic = self.traffic;
         Ok(())
     }

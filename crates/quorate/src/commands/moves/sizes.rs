@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_admin::{block_on, log_dirs};
 use quorate_core::Instant;
 use quorate_core::message::ErrorCode;
+use quorate_maintenance::planning::proposal::Findings;
 use quorate_maintenance::plans::{Attempts, Disks, Name, Origin, READ_TIMEOUT, Reading, Sizes};
 use quorate_metadata::Metadata;
 use quorate_wire::message::DescribeLogDirsResponse;
@@ -36,24 +37,6 @@ struct Source {
     origin: Origin,
     attempts: Attempts,
     disks: Option<Arc<Disks>>,
-}
-
-/// The outcome of a survey.
-pub(super) struct Findings {
-    /// The disks that are known.
-    pub(super) sizes: Sizes,
-    /// The other active brokers, each with the reason.
-    pub(super) unread: BTreeMap<i32, String>,
-}
-
-impl Findings {
-    /// Returns one line for each broker that was not read, which ends with the `consequence`.
-    pub(super) fn warnings(&self, consequence: &str) -> Vec<String> {
-        let describe = |(id, reason)| {
-            format!("the disks of broker {id} cannot be read, so it {consequence}: {reason}")
-        };
-        self.unread.iter().map(describe).collect()
-    }
 }
 
 pub(super) fn unreadable(reason: &str) -> Failure {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_maintenance::condition::Permission;
 use quorate_maintenance::flags::DRAINING;
 use quorate_maintenance::planning;
+use quorate_maintenance::planning::proposal::{self, Evidence, Findings, Proposal, propose};
 use quorate_maintenance::plans::{Disks, Sizes, StoredPlan, config_record};
 use quorate_maintenance::unfit::Unfit;
 use quorate_wire::message::{
@@ -42,8 +43,7 @@ impl Cluster {
                 self.alter_configs(facts, &records);
             }
             Err(reason) => {
-                let cause = reason.lines().next().unwrap_or_default();
-                run.timeline.add(self.now, "operator", format!("has no plan: {cause}"));
+                run.timeline.add(self.now, "operator", format!("has no plan: {reason}"));
             }
         }
     }
@@ -65,24 +65,26 @@ impl Cluster {
         } else {
             planning::Task::Drain(&drained)
         };
-        let sizes = self.read_sizes(run);
-        let mut unfit = Unfit::new(Some(view), &metadata, Permission::Receive);
-        unfit.ignore(&drained);
-        let held = [unfit.ids(), sizes.unread(&metadata)].concat();
-        let layout = task.layout(&metadata, Some(run.shape.min_isr), &held);
-        let (mut layout, _) = layout.map_err(|error| error.to_string())?;
-        sizes.apply(&mut layout);
-        if !sizes.pin_unknown(&metadata, &mut layout).is_empty() && !drained.is_empty() {
-            return Err("the size of a partition is unknown".to_owned());
-        }
-        let (plan, placements) = sizes.plan(&layout).map_err(|error| error.to_string())?;
-        if plan.moves.is_empty() {
+        let request = proposal::Request {
+            task,
+            seed: self.now,
+            rate: run.shape.move_rate,
+            min_isr: Some(run.shape.min_isr),
+            topics: None,
+            traffic: false,
+            allows_mixed_racks: false,
+        };
+        let disks = Findings { sizes: self.read_sizes(run), ..Findings::default() };
+        let unfit = Unfit::new(Some(view), &metadata, Permission::Receive);
+        let evidence = Evidence { metadata: &metadata, unfit, disks: Some(&disks) };
+        let proposal = propose(&request, evidence, &mut Vec::new());
+        let Proposal { draft, stored } = proposal.map_err(|refusal| refusal.reason)?;
+        let mut stored = stored.map_err(|refusal| refusal.reason)?;
+        if draft.plan.moves.is_empty() {
             return Err("nothing has to move".to_owned());
         }
-        let mut stored = StoredPlan::new(&metadata, &layout, &plan, task.kind(), self.now);
-        for (&id, placement) in &placements {
+        for (&id, placement) in &draft.placements {
             self.choose_directories(broker_index(id), &placement.choices);
-            stored.set_placed(id, metadata.broker(id).map(|broker| broker.epoch()), placement);
         }
         let mut records = Vec::from_iter(drained.iter().map(|id| draining(*id, true)));
         records.extend(stored.store(&metadata, run.shape.move_rate, START_MS));
