@@ -25,8 +25,9 @@ const MAX_LINES: usize = 60;
 const CALLS: [&str; 4] = [".write(", ".read(", ".add_voter(", "assert"];
 
 /// Crates of the controller, the command line and HTTP. A name also covers `NAME-*` and `NAME_*`.
-const FORBIDDEN: [&str; 14] = [
+const FORBIDDEN: [&str; 15] = [
     "quorate-controller",
+    "quorate-maintenance",
     "quorate-metadata",
     "quorate-server",
     "clap",
