@@ -110,9 +110,10 @@ async fn ask(
 /// diagnostics must not pass for that of a node without alarms.
 fn accepted(view: DescribeReplicaResponse) -> Result<DescribeReplicaResponse, Error> {
     match ErrorCode(view.error_code) {
-        ErrorCode::NONE if view.diagnostics().is_none() => Err(ErrorKind::Unsupported
-            .error(format!("node {} does not report its alarms", view.node_id))
-            .next("if it runs an older release, upgrade it by the steps in the changelog")),
+        ErrorCode::NONE if view.diagnostics().is_none() => Err(ErrorKind::Rejected.error(format!(
+            "node {} does not report its alarms; upgrade it by the steps in the changelog",
+            view.node_id
+        ))),
         ErrorCode::NONE => Ok(view),
         error @ ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Err(Error::unauthorized(format!(
             "DescribeReplica failed with {error}; see the node's log"

@@ -19,7 +19,7 @@ const APIS: [ApiKey; 4] =
     [ApiKey::DescribeQuorum, ApiKey::DescribeReplica, ApiKey::AlterQuorum, ApiKey::CreateTopics];
 
 /// Serves one connection at a time. Passes each CreateTopics response frame through `edit`.
-async fn serve(listener: TcpListener, mut edit: impl FnMut(&mut Vec<u8>)) {
+async fn serve(listener: TcpListener, has_diagnostics: bool, mut edit: impl FnMut(&mut Vec<u8>)) {
     let api_keys =
         APIS.map(|api| ApiVersion { api_key: api.code(), max_version: 7, ..Default::default() });
     let versions = ApiVersionsResponse { api_keys: api_keys.to_vec(), ..Default::default() };
@@ -34,8 +34,12 @@ async fn serve(listener: TcpListener, mut edit: impl FnMut(&mut Vec<u8>)) {
         changes: Some(Default::default()),
         ..Default::default()
     };
-    view.unknown
-        .push(ReplicaDiagnostics::TAG, quorate_rpc::diagnostics::encode(Vec::new(), []).unwrap());
+    if has_diagnostics {
+        view.unknown.push(
+            ReplicaDiagnostics::TAG,
+            quorate_rpc::diagnostics::encode(Vec::new(), []).unwrap(),
+        );
+    }
     loop {
         let (mut stream, _) = listener.accept().await.unwrap();
         while let Ok(size) = stream.read_u32().await {
@@ -79,7 +83,7 @@ async fn a_write_with_an_unreadable_response_is_not_resent_until_the_timeout() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let admin = Admin::new([Endpoint::new("127.0.0.1", listener.local_addr().unwrap().port())]);
         let mut requests = 0;
-        let server = serve(listener, |frame| {
+        let server = serve(listener, true, |frame| {
             requests += 1;
             if requests > 1 {
                 frame[..4].copy_from_slice(&size.to_be_bytes());
@@ -102,9 +106,18 @@ async fn a_write_with_an_unreadable_response_is_not_resent_until_the_timeout() {
 async fn a_reassignment_sends_the_cluster_id() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let admin = Admin::new([Endpoint::new("127.0.0.1", listener.local_addr().unwrap().port())]);
-    tokio::spawn(serve(listener, |_| {}));
+    tokio::spawn(serve(listener, true, |_| {}));
     let error = admin.plan_reassignment([1].into()).await.unwrap().run().await.unwrap_err();
     assert!(error.message().ends_with("rejected the request: fake"), "{error}");
+}
+
+#[tokio::test]
+async fn a_node_that_reports_no_alarms_is_not_taken_for_a_java_controller() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let admin = Admin::new([Endpoint::new("127.0.0.1", listener.local_addr().unwrap().port())]);
+    tokio::spawn(serve(listener, false, |_| {}));
+    let failure = admin.with_timeout(Duration::ZERO).describe().await.unwrap_err();
+    assert!(failure.message().contains("does not report its alarms"), "{failure}");
 }
 
 #[tokio::test]

@@ -27,9 +27,6 @@ impl Unfit {
         permission: Permission,
     ) -> Unfit {
         let Some(view) = view else { return Unfit::default() };
-        if view.brokers.iter().any(|broker| broker.condition.is_empty()) {
-            return Unfit::default();
-        }
         let mut reported = BTreeMap::new();
         for broker in &view.brokers {
             reported.insert(broker.broker_id, Condition::from_name(&broker.condition));

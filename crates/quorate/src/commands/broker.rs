@@ -306,10 +306,18 @@ pub(super) fn as_json(broker: &DescribedBroker) -> Value {
 
 /// Returns the active controller's view of the brokers. A Java controller has none.
 pub(crate) fn read_view(admin: &Admin) -> Result<Option<DescribeBrokersResponse>, Failure> {
-    match block_on(admin.brokers()) {
-        Err(error) if error.kind() == ErrorKind::Unsupported => Ok(None),
-        result => Ok(Some(result?.view)),
+    let view = match block_on(admin.brokers()) {
+        Err(error) if error.kind() == ErrorKind::Unsupported => return Ok(None),
+        result => result?.view,
+    };
+    // Without the conditions, a stalled broker would count as a copy.
+    if view.brokers.iter().any(|broker| broker.condition.is_empty()) {
+        return Err(Failure::new(
+            "the leader runs an older release, and reports no conditions of brokers",
+        )
+        .next("upgrade the controllers by the steps in the changelog"));
     }
+    Ok(Some(view))
 }
 
 pub(super) fn warn(warnings: &[String]) {
