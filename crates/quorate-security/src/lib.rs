@@ -1,3 +1,5 @@
+//! **Internal to Quorate: do not depend on this crate.** Any release may change it.
+//!
 //! TLS and SASL, configured with Kafka's settings.
 //!
 //! [`Settings`] holds the keys of a `server.properties` or client properties file. [`tls`] turns

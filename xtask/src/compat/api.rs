@@ -30,7 +30,7 @@ pub(super) fn check(baseline: &Path) -> Result<String> {
     let new_api = load(&new_dir, "quorate_node")?;
 
     let changelog = fs::read_to_string(root().join("CHANGELOG.md"))?;
-    let removed = removals::listed(&changelog);
+    let removed = removals::listed(&changelog, super::LAST_RELEASE.0);
     for path in &removed {
         let was_exported = removals::remove(&mut old_api, path);
         ensure!(was_exported, "the changelog lists {path} as removed, but the baseline lacks it");

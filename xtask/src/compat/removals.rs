@@ -2,10 +2,10 @@
 
 use serde_json::Value;
 
-/// Returns the paths in the first column of the tables in the changelog's section "Unreleased".
-pub(super) fn listed(changelog: &str) -> Vec<&str> {
-    let section = changelog.split("\n## ").find(|section| section.starts_with("Unreleased"));
-    let rows = section.unwrap_or_default().lines();
+/// Returns the paths in the first column of the changelog's tables since the `baseline` release.
+pub(super) fn listed<'a>(changelog: &'a str, baseline: &str) -> Vec<&'a str> {
+    let sections = changelog.split("\n## ").take_while(|section| !section.starts_with(baseline));
+    let rows = sections.flat_map(str::lines);
     let first_cells =
         rows.filter_map(|row| row.trim_start().strip_prefix("| `")?.split('`').next());
     first_cells.filter(|cell| cell.starts_with("quorate_node::")).collect()
@@ -44,10 +44,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_unreleased_section_lists_removals() {
+    fn only_the_sections_since_the_baseline_list_removals() {
         let row = |name| format!("   | `quorate_node::{name}` | `other` |\n");
         let changelog = format!("#\n## Unreleased\n{}\n## 0.1.5\n{}", row("new"), row("old"));
-        assert_eq!(listed(&changelog), ["quorate_node::new"]);
+        assert_eq!(listed(&changelog, "0.1.5"), ["quorate_node::new"]);
     }
 
     #[test]

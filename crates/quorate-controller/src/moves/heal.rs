@@ -221,8 +221,7 @@ impl Healer {
         !is_covered || has_lost_receiver(turn, executor)
     }
 
-    /// Starts planning, once that is due and the sizes are there.
-    /// Returns the computation of the plans, if an attempt can begin.
+    /// Returns the computation of the plans, once that is due and the sizes are there.
     fn begin(
         &mut self,
         turn: &mut Turn<'_, '_>,

@@ -7,7 +7,7 @@ use quorate_driver::Histogram;
 use quorate_metadata::{Metadata, PartitionId};
 use quorate_wire::metadata::MetadataRecord;
 
-/// The counters of an [`Overview`].
+/// The counters of an `Overview`.
 #[derive(Default)]
 pub(crate) struct Counters {
     pub(crate) queue_time: Histogram,

@@ -17,6 +17,7 @@ use crate::{CommittedBatch, Leadership, SnapshotReader, SnapshotRecords, StateMa
 
 /// The limits and the random seed of a [`ServiceHost`].
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct HostConfig {
     /// The size limit of a batch. It must not exceed the replica's.
     pub max_batch_bytes: usize,
@@ -51,6 +52,7 @@ impl HostConfig {
 
 /// An input of a [`ServiceHost`].
 #[derive(Debug)]
+#[non_exhaustive]
 pub enum ServiceInput {
     /// A request for one of the service's APIs. The caller bounds the number of open requests.
     Request {
@@ -88,6 +90,7 @@ pub enum ServiceInput {
 
 /// An action that the owner of a [`ServiceHost`] carries out, in order.
 #[derive(Debug)]
+#[non_exhaustive]
 pub enum ServiceAction {
     /// Append records in one batch. If that fails, drop the epoch's later appends and resign.
     Append {

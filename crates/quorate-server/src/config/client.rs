@@ -66,7 +66,8 @@ impl ClientConfig {
         quorum::addresses(&self.0, "bootstrap.servers")
     }
 
-    /// See [`client_kerberos_environment`].
+    /// Returns the environment variables that this process lacks for the file's Kerberos settings. See
+    /// [`Config::kerberos_environment`](crate::Config::kerberos_environment).
     pub fn kerberos_environment(&self) -> Vec<(&'static str, String)> {
         let settings = self.0.settings();
         if !self.connects_as_node() {

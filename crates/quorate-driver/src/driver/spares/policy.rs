@@ -34,6 +34,7 @@ pub enum PolicySetting {
 
 /// An invalid setting of a [`VoterPolicy`].
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct PolicyError {
     /// The setting.
     pub setting: PolicySetting,
