@@ -263,8 +263,7 @@ fn two_brokers_with_proof_keep_their_common_partition() {
     cluster.alter(1, &[1, 2]);
     cluster.set(&[1, 2], Dead);
     cluster.wait(8000);
-    assert!(!cluster.show(1).contains("leader -1"), "{}", cluster.show(1));
-    assert!(cluster.fenced().len() < 2);
+    assert_eq!((cluster.fenced(), &*cluster.show(1)), (vec![], "leader 1 isr [1, 2]"));
 }
 
 #[test]
