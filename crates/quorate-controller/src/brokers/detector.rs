@@ -241,13 +241,14 @@ impl Detector {
         (self.last_check, self.next_check) = (now, Some(now + interval));
         for (id, seen) in running {
             let Some(grounds) = self.grounds(turn, id, seen, census) else { continue };
-            if !self.allows(now, id, grounds.evidence()) {
-                continue;
-            }
-            // This also covers a broker that is not fenced now, and then registers early.
+            // This also covers a broker that is not fenced now: one that then registers early, and
+            // one that has died during its backoff.
             if grounds.evidence().is_proof() {
                 let contact = sessions.last_contact(id).unwrap_or(now);
                 removals.may_return.insert(id, contact + config.broker_session_timeout);
+            }
+            if !self.allows(now, id, grounds.evidence()) {
+                continue;
             }
             if self.can_spare(turn, removals, id, grounds) {
                 removals.fence(id, FenceReason::Early(grounds));

@@ -56,6 +56,10 @@ impl Brokers {
         self.sessions.renew(id, turn.now(), applied);
         let is_alive = self.detector.on_heartbeat(turn.now(), broker, arrival);
         self.removals.end_suspicion(id);
+        // The proof was false. Any doubt about this broker would delay the fencing of another.
+        if is_alive && self.is_active(broker) {
+            self.removals.may_return.remove(id);
+        }
         self.check_progress(turn, request, replicas);
         self.update_ranking(turn, ranking);
         let is_caught_up = applied >= broker.registration_offset().0

@@ -282,6 +282,35 @@ fn a_dead_broker_that_waits_for_its_session_is_no_other_in_sync_replica() {
 }
 
 #[test]
+fn a_broker_that_dies_during_its_backoff_is_no_other_in_sync_replica() {
+    let mut cluster = Watched::with_transactions(&[]);
+    cluster.set(&[2], Dead);
+    cluster.fences_after(0, 2);
+    cluster.set(&[2], Running);
+    cluster.wait(4100);
+    cluster.alter(1, &[1, 2]);
+    cluster.set(&[2], Dead);
+    cluster.wait(1000);
+    assert!(cluster.fenced().is_empty(), "the proof against broker 2 has been false before");
+    cluster.set(&[1], Dead);
+    cluster.wait(3000);
+    assert_eq!((cluster.fenced(), &*cluster.show(1)), (vec![], "leader 1 isr [1, 2]"));
+}
+
+#[test]
+fn a_heartbeat_after_a_false_proof_makes_a_broker_count_again() {
+    let mut cluster = Watched::with_transactions(&[]);
+    cluster.alter(1, &[1, 2]);
+    cluster.alter(2, &[1]);
+    cluster.set(&[1], Dead);
+    cluster.wait(1000);
+    cluster.set(&[1], Running);
+    cluster.wait(2100);
+    cluster.set(&[2], Dead);
+    cluster.fences_after(0, 2);
+}
+
+#[test]
 fn a_fencing_on_proof_is_abandoned_when_its_broker_becomes_a_last_in_sync_replica() {
     let mut cluster = Watched::with_transactions(&[]);
     cluster.alter(2, &[1, 3]);
