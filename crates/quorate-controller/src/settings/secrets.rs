@@ -40,7 +40,7 @@ fn has_absorbed_secret(value: &str) -> bool {
     let Some((assignments, _)) = value.rsplit_once('=') else { return false };
     // Only the word before an `=` is a key. Other words can be harmless, as in `OU=Secret Ops,O=x`.
     assignments.split('=').any(|text| {
-        let key = text.trim_end().rsplit([' ', '\t', ',']).next();
+        let key = text.trim_end().rsplit([' ', '\t', ',', '/']).next();
         key.is_some_and(is_secret_key)
     })
 }
@@ -54,7 +54,7 @@ mod tests {
         for value in ["TLSv1.3,ssl.key.password=a", "a ssl.key.password = b=c", "x=1 my.secret=2"] {
             assert!(is_secret("ssl.enabled.protocols", value), "{value}");
         }
-        for value in ["User:OU=Secret Ops,O=x", "User:CN=certificate-manager,O=x", "secret"] {
+        for value in ["User:OU=Secret Ops,O=x", "User:CN=certificate-manager,O=x", "/secrets/a=b"] {
             assert!(!is_secret("super.users", value), "{value}");
         }
     }

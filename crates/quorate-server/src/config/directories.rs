@@ -85,6 +85,7 @@ pub(super) fn select(
     properties: &Properties,
     warnings: &mut Vec<String>,
 ) -> Result<Directories, Error> {
+    KEYS.iter().try_for_each(|key| properties.check_printable(key))?;
     let new = configured(properties);
     let Some(old) = legacy(properties).filter(|old| old.holds_data(new.as_ref().ok())) else {
         return new;

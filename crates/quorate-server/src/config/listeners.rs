@@ -114,6 +114,7 @@ fn names(properties: &Properties) -> Result<Vec<ListenerName>, Error> {
     const KEY: &str = "controller.listener.names";
     properties
         .required(KEY, "set it to the name of the controller listener, for example CONTROLLER")?;
+    properties.check_printable(KEY)?;
     let names: Vec<ListenerName> =
         entries(properties, KEY)?.into_iter().map(ListenerName::new).collect();
     if names.is_empty() {

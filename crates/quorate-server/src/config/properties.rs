@@ -221,6 +221,16 @@ impl Properties {
         secrets::is_secret(key, self.get(key).unwrap_or(""))
     }
 
+    /// Rejects a name or a path that holds a secret, because many messages must print it.
+    pub(super) fn check_printable(&self, key: &str) -> Result<(), Error> {
+        if !self.looks_secret(key) {
+            return Ok(());
+        }
+        Err(self.bad(key, "holds a secret").next(
+            "its value includes a secret setting; if its line ends in a backslash, remove that",
+        ))
+    }
+
     /// Creates an error about the file.
     pub(crate) fn failure(&self, what: impl Display) -> Error {
         Error::config(format!("{}: {what}", self.file.display()))

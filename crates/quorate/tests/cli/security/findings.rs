@@ -162,6 +162,20 @@ fn no_error_quotes_a_password_that_follows_a_stray_backslash() {
 }
 
 #[test]
+fn a_path_or_a_listener_name_that_has_absorbed_a_password_is_refused() {
+    for (key, value) in [("log.dirs", "data"), ("controller.listener.names", "CONTROLLER")] {
+        let home = Home::new(&format!("{key}={value}\\\nssl.key.password=hunter2\n"));
+        for command in [&["config", "check"][..], &["info"], &["run"]] {
+            let output = quorate([command, &["--config", &home.config()]].concat());
+            let printed = text(&output.stdout) + &text(&output.stderr);
+            assert_eq!(output.status.code(), Some(1), "{printed}");
+            assert!(printed.contains(key) && printed.contains("backslash"), "{printed}");
+            assert!(!printed.contains("hunter2"), "{printed}");
+        }
+    }
+}
+
+#[test]
 fn the_checks_the_log_and_doctor_report_the_same_findings() {
     let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca").unwrap());
     let stores = authority.settings(dir.path(), "node").unwrap();
