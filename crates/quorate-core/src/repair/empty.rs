@@ -153,7 +153,7 @@ impl RepairStatus {
         write!(
             f,
             "it helps to create a cluster only once every other voter has responded that it has no \
-             records; waiting for the voters {needed}. Start them, or restore the connection to them"
+             records; waiting for the voters {needed}. Start them, or check their connection and how they were formatted"
         )?;
         if !self.outdated_voters.is_empty() {
             return write!(
