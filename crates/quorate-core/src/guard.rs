@@ -169,7 +169,7 @@ impl Replica {
         epoch > self.epoch && !self.may(Permission::Learn)
     }
 
-    /// Applies [`Permission::Read`].
+    /// Whether no guard keeps this replica from serving reads.
     pub fn may_read(&self) -> bool {
         self.may(Permission::Read)
     }

@@ -51,7 +51,7 @@ pub enum ReadError {
     /// The node has stopped.
     #[error("the node has stopped")]
     Stopped,
-    /// A majority of the voters has another [digest](crate::app::App::digest) than this node.
+    /// A majority of the voters has another digest of the state than this node.
     #[error("this node's state differs from that of most voters; use another node")]
     Diverged,
 }
