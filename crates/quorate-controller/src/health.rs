@@ -33,7 +33,7 @@ const MAX_BROKERS: usize = 1000;
 /// A rejected broker usually exits, so its last rejection is reported for this long.
 const RECENT: Duration = Duration::from_secs(300);
 
-/// What a controller has observed about the brokers, and is not in the metadata.
+/// A controller's observations of the brokers, which are not in the metadata.
 #[derive(Default)]
 pub(crate) struct Health {
     pub(crate) census: Census,

@@ -5,7 +5,7 @@ use std::fmt::{self, Display};
 /// The reason why a task cannot be done. `Display` writes each next step on an indented line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Refusal {
-    /// What stands in the way.
+    /// The cause of the refusal.
     pub reason: String,
     /// Advice for the operator, in terms of the `quorate` command.
     pub next_steps: Vec<String>,

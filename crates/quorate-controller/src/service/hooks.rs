@@ -16,7 +16,7 @@ use crate::turn::rejections::RejectionSource;
 /// A function that gets a value after each change.
 pub(super) type Observer<T> = Box<dyn FnMut(&T) + Send>;
 
-/// What the process gives a controller. Everything is optional. All functions run on the apply
+/// The optional callbacks and services of a controller. All functions run on the apply
 /// thread, and must not block.
 #[derive(Default)]
 pub struct Hooks {

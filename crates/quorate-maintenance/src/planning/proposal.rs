@@ -18,7 +18,7 @@ use crate::unfit::Unfit;
 pub const ELECT: &str =
     "run `kafka-leader-election.sh --election-type preferred --all-topic-partitions`";
 
-/// What the operator wants.
+/// The operator's task and its options.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
     /// The purpose of the plan.

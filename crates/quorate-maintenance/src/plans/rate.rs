@@ -1,4 +1,4 @@
-//! What the copy rate of a plan allows.
+//! The default copy rate of a plan, and the limits that a rate implies.
 
 /// The bytes per second for each receiving broker: a sixth of a gigabit link.
 pub const DEFAULT_RATE: u64 = 20 << 20;
