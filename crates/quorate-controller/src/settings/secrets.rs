@@ -38,10 +38,12 @@ fn is_url_with_login(key: &str, value: &str) -> bool {
 /// After a stray backslash, the next line of a properties file is part of the value.
 fn has_absorbed_secret(value: &str) -> bool {
     let Some((assignments, _)) = value.rsplit_once('=') else { return false };
-    // Only the word before an `=` is a key. Other words can be harmless, as in `OU=Secret Ops,O=x`.
+    // A key is the word before an `=`, or a word with a dot, as in `ssl.key.password: a=`. Other
+    // words can be harmless, as in `OU=Secret Ops,O=x`.
     assignments.split('=').any(|text| {
-        let key = text.trim_end().rsplit([' ', '\t', ',', '/']).next();
-        key.is_some_and(is_secret_key)
+        let mut words = text.trim_end().rsplit([' ', '\t', ',', '/']);
+        let is_last_secret = words.next().is_some_and(is_secret_key);
+        is_last_secret || words.any(|word| word.contains('.') && is_secret_key(word))
     })
 }
 
@@ -52,6 +54,9 @@ mod tests {
     #[test]
     fn only_a_key_inside_a_value_makes_that_value_secret() {
         for value in ["TLSv1.3,ssl.key.password=a", "a ssl.key.password = b=c", "x=1 my.secret=2"] {
+            assert!(is_secret("ssl.enabled.protocols", value), "{value}");
+        }
+        for value in ["a ssl.key.password: b=", "a ssl.key.password b=c"] {
             assert!(is_secret("ssl.enabled.protocols", value), "{value}");
         }
         for value in ["User:OU=Secret Ops,O=x", "User:CN=certificate-manager,O=x", "/secrets/a=b"] {
