@@ -7,12 +7,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 use quorate_core::Replica;
-use quorate_core::command::Command;
 use quorate_core::config::Config;
 use quorate_core::guard::Guard;
 use quorate_core::ids::Instant;
 use quorate_core::io::{
-    Input, Output, ProposalId, RequestId, Snapshot, StorageTrouble, Timeout, WriteId,
+    Input, Output, ProposalId, Reply, RequestId, Snapshot, StorageTrouble, Timeout, WriteId,
 };
 use quorate_core::message::{
     ErrorCode, FetchOutcome, FetchResponse, Received, Request, Response, Unreachable,
@@ -27,7 +26,7 @@ mod making;
 
 use commands::Read;
 use guards::GuardRules;
-use life::{Facts, Life};
+use life::{Facts, Life, Sent};
 
 /// More inputs than this tell nothing new.
 const MAX_INPUTS: usize = 400;
@@ -35,8 +34,8 @@ const MAX_INPUTS: usize = 400;
 /// The longest time that a configuration or a request can name.
 const LONGEST: Duration = Duration::from_millis(i32::MAX as u64);
 
-/// A first byte in this range selects the extended format, which adds losses, edited voter lists
-/// and the commands other than a step. The stored inputs in the basic format keep their meaning.
+/// A first byte in this range selects the extended format, which adds losses, edited voter lists,
+/// streams and the inputs of `commands.rs`. The stored inputs in the basic format keep their meaning.
 const EXTENDED: Range<u8> = 0x44..0x70;
 
 /// The most inputs that [`check_reach`] tries.
@@ -83,9 +82,8 @@ fn execute(data: &[u8], reach: &mut Reach) {
     let mut source = Source::new(&data[is_extended.into()..]);
     let mut config = making::config(&mut source);
     let (mut recovered, mut bounds) = making::recovered(&mut source);
-    let mut loss = None;
     if is_extended {
-        loss = making::damage(&mut source, &mut recovered, &mut bounds);
+        making::damage(&mut source, &mut recovered, &mut bounds);
         if source.flag() {
             config
                 .bootstrap_servers
@@ -95,8 +93,7 @@ fn execute(data: &[u8], reach: &mut Reach) {
     let now = Instant::from_start(Duration::from_secs(1));
     let mut output = Output::default();
     let facts = Facts::new(&config, &recovered, bounds);
-    let Ok(replica) = Replica::start_with_loss(config.clone(), recovered, loss, now, &mut output)
-    else {
+    let Ok(replica) = Replica::start(config.clone(), recovered, now, &mut output) else {
         return;
     };
     let life = Life::new(facts, output.deadline);
@@ -104,9 +101,7 @@ fn execute(data: &[u8], reach: &mut Reach) {
     let mut driver =
         Driver { config, replica, now, life, guards, reads: Vec::new(), is_extended, reach };
     driver.life.check(&driver.replica, now, &mut output, 0);
-    if is_extended {
-        driver.load_last_batch(&mut source);
-    }
+    driver.load_last_batch(&mut source);
     for _ in 0..MAX_INPUTS {
         if source.is_empty() {
             break;
@@ -130,26 +125,32 @@ struct Driver<'a> {
 
 impl Driver<'_> {
     fn step(&mut self, input: Input) {
+        self.run(input);
+    }
+
+    fn run(&mut self, input: Input) -> Reply {
         let batches = match &input {
-            Input::Response { response: Ok(Response::Fetch(fetch)), .. } => match &fetch.outcome {
+            Input::Response { response: Ok(Response::Fetch(response)), .. }
+            | Input::Push { response, .. } => match &response.outcome {
                 FetchOutcome::Records(received) => received.batches.len(),
                 _ => 0,
             },
             _ => 0,
         };
         self.note_confirmation(&input);
-        self.run("Step", Command::Step(input), batches);
-    }
-
-    fn run(&mut self, name: &'static str, command: Command, batches: usize) {
-        let mut output = Output::default();
         self.reach.guards.extend(self.replica.guards());
-        self.reach.commands.insert(name);
-        self.guards.before(&self.replica, &command);
-        self.replica.handle(self.now, command, &mut output);
+        self.guards.before(&self.replica, &input);
+        let is_passive = input.is_passive();
+        let mut output = Output::default();
+        let reply = self.replica.step(self.now, input, &mut output);
+        if is_passive {
+            assert_eq!(output, Output::default(), "a passive input has no output");
+            return reply;
+        }
         self.guards.after(&self.replica, &output);
         self.life.check(&self.replica, self.now, &mut output, batches);
         self.check_reads();
+        reply
     }
 
     fn input(&mut self, source: &mut Source<'_>) {
@@ -211,10 +212,10 @@ impl Driver<'_> {
             Request::Fetch(request) if self.is_extended && source.flag() => {
                 if source.flag() {
                     self.life.offers.insert(id);
-                    self.run("OfferStream", Command::OfferStream { id, via, request }, 0);
+                    self.accepts("OfferStream", Input::OfferStream { id, via, request });
                 } else {
                     self.life.unanswered.remove(&id);
-                    self.run("Acknowledge", Command::Acknowledge(request), 0);
+                    self.accepts("Acknowledgement", Input::Acknowledgement(request));
                 }
             }
             request => self.step(Input::Request { id, via, request }),
@@ -289,12 +290,38 @@ impl Driver<'_> {
             _ => {}
         }
         let response = response.and_then(|response| self.check_divergence(response));
-        let mut id = sent.id;
-        if self.is_extended && matches!(sent.request, Request::Fetch(_)) && source.below(4) == 1 {
-            id = id.in_stream();
-            self.life.sent.insert(at, sent);
+        match &response {
+            Ok(Response::Fetch(_)) => self.load_last_batch(source),
+            Ok(Response::FetchSnapshot(_)) => self.load_snapshot_voters(source),
+            _ => {}
         }
-        self.step(Input::Response { id, response });
+        let id = sent.id;
+        let is_comparison = self.compares_history(&sent);
+        let is_fetch = matches!(sent.request, Request::Fetch(_));
+        let is_push = self.is_extended && is_fetch && source.below(4) == 1;
+        match response {
+            Ok(Response::Fetch(response)) if is_push => {
+                self.life.sent.insert(at, sent);
+                self.accepts("Push", Input::Push { id, response });
+            }
+            response => self.step(Input::Response { id, response }),
+        }
+        if is_comparison && self.replica.knows_other_history() {
+            self.reach.commands.insert("a comparison that finds another history");
+        } else if is_comparison && self.replica.may_read() {
+            self.reach.commands.insert("a comparison that accepts the leader");
+        }
+    }
+
+    /// Whether the replica awaits the leader's copy of a committed batch, and has met no other
+    /// history so far.
+    fn compares_history(&self, sent: &Sent) -> bool {
+        let Request::Fetch(fetch) = &sent.request else { return false };
+        let has_edited_list = self.replica.guards().any(|guard| guard == Guard::ChangedVoterList);
+        fetch.header_only
+            && !has_edited_list
+            && self.replica.awaits(sent.id)
+            && !self.replica.knows_other_history()
     }
 
     /// As the driver does: a log is cut between batches.

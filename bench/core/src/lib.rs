@@ -10,7 +10,8 @@ use std::mem;
 use bytes::Bytes;
 use quorate_core::config::{Config, Recovered};
 use quorate_core::io::{
-    Content, CorrelationId, Event, Input, Message, Output, ProposalId, RequestId, Timeout, Write,
+    Content, CorrelationId, Event, Input, Message, Output, ProposalId, Reply, RequestId, Timeout,
+    Write,
 };
 use quorate_core::message::{
     ControlRecord, FetchOutcome, FetchRequest, FetchResponse, FetcherHighWatermark, KRaftVersion,
@@ -34,7 +35,7 @@ const FIRST_PORT: u16 = 9000;
 const TAIL: usize = 16;
 
 /// What calls [`Replica::step`], so that a binary can count around it.
-pub type Step = fn(&mut Replica, Instant, Input, &mut Output);
+pub type Step = fn(&mut Replica, Instant, Input, &mut Output) -> Reply;
 
 /// Three replicas and what lies between them.
 pub struct Quorum {
@@ -230,6 +231,13 @@ impl Quorum {
         }
         let mut inbox = mem::replace(&mut node.inbox, mem::take(&mut self.spare_inbox));
         for input in inbox.drain(..) {
+            if let Input::Response { response: Ok(Response::Fetch(_)), .. } = &input
+                && let Some(offset) = node.replica.batch_to_compare()
+            {
+                let batch = node.tail.iter().find(|batch| offset < batch.end);
+                let batch = Input::LastBatch(batch.map(|batch| batch.bytes.clone()));
+                (self.step)(&mut node.replica, self.now, batch, &mut node.output);
+            }
             (self.step)(&mut node.replica, self.now, input, &mut node.output);
         }
         self.spare_inbox = inbox;
@@ -277,6 +285,9 @@ impl Quorum {
                 let (to, id) = asker(id);
                 let response = Ok(self.nodes[from].fill(response));
                 self.nodes[to].inbox.push(Input::Response { id, response });
+            }
+            Message::Push { .. } | Message::Acknowledgement { .. } => {
+                panic!("no Fetch offers a stream")
             }
         }
     }
@@ -352,7 +363,7 @@ impl Node {
         if range.from == range.to {
             return Received::default();
         }
-        let first = self.tail.iter().position(|batch| batch.base == range.from);
+        let first = self.tail.iter().position(|batch| range.from < batch.end);
         let first = first.expect("a follower is not far behind");
         Received { batches: self.tail.range(first..).cloned().collect(), ..Received::default() }
     }

@@ -3,11 +3,14 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use crate::contradiction::Contradiction;
+use crate::history::Committed;
 use crate::ids::{
     DirectoryId, Endpoint, Endpoints, Epoch, ListenerName, NodeId, Offset, ReplicaKey,
 };
 use crate::io::{ElectionState, Snapshot};
 use crate::message::{ControlRecord, KRaftVersion};
+use crate::repair::Loss;
 use crate::voters::{Voter, VoterSet};
 
 /// A replica's configuration. Names and defaults are those of `controller.quorum.*`.
@@ -148,4 +151,13 @@ pub struct Recovered {
     /// The control records of the latest snapshot. They supersede the 0-0 checkpoint and all
     /// records below the snapshot's end.
     pub snapshot_control: Vec<ControlRecord>,
+    /// The synced data that the directory has lost, until its [repair](crate::repair) has ended.
+    /// Without it, a damaged voter would vote.
+    pub loss: Option<Loss>,
+    /// Whether a recovery has [retired](crate::retired) this log's quorum.
+    pub is_retired: bool,
+    /// The last stored result of [`Replica::known_committed`](crate::Replica::known_committed).
+    pub committed: Committed,
+    /// The stored contradiction, if this log has met another history.
+    pub contradiction: Option<Contradiction>,
 }

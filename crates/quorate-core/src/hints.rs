@@ -26,10 +26,10 @@
 
 use core::time::Duration;
 
-use crate::command::Reply;
 use crate::config::Config;
 use crate::ids::{Epoch, Instant, NodeId};
 use crate::io::Destination;
+use crate::io::Reply;
 use crate::message::{ErrorCode, Unreachable};
 use crate::outbox::{Context, RequestKind};
 use crate::replica::Replica;
@@ -143,7 +143,7 @@ impl Replica {
         (others >= voters.majority()).then_some((self.epoch, leader))
     }
 
-    /// Takes or withdraws the hint that the leader's host is silent. The next tick acts on it.
+    /// Takes or withdraws the hint that the leader's host is silent. The timers then act on it.
     pub(crate) fn on_leader_host(&mut self, now: Instant, epoch: Epoch, is_silent: bool) -> Reply {
         let Some((_, leader)) = self.leader_to_probe(now) else { return Reply::Declined };
         if epoch != self.epoch {

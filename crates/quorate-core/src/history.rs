@@ -11,12 +11,11 @@ use alloc::boxed::Box;
 use bytes::Bytes;
 
 pub(crate) use self::snapshot::SnapshotCheck;
-use crate::contradiction::Contradiction;
 use crate::ids::{Instant, Offset, OffsetAndEpoch};
 use crate::message::{FetchOutcome, FetchResponse, Received};
 use crate::outbox::Context;
 use crate::replica::Replica;
-use crate::role::Role;
+use crate::role::{Follower, Role};
 use crate::rpc::Handled;
 
 /// An offset below which a replica has known its log to be committed.
@@ -28,28 +27,10 @@ pub struct Committed {
     pub is_exact: bool,
 }
 
-/// The stored state for which the released `Recovered` has no field.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Stored {
-    /// The result of [`Replica::is_retired`].
-    pub is_retired: bool,
-    /// The result of [`Replica::known_committed`]. With `None`, the replica compares no batches,
-    /// and its driver need not call [`Replica::load_last_batch`] before Fetch responses, or
-    /// [`Replica::load_snapshot_voters`] before FetchSnapshot responses.
-    pub committed: Option<Committed>,
-    /// The result of [`Replica::contradiction`].
-    pub contradiction: Option<Contradiction>,
-}
-
-impl From<bool> for Stored {
-    fn from(is_retired: bool) -> Stored {
-        Stored { is_retired, ..Stored::default() }
-    }
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct History {
-    pub(crate) stored: Option<Committed>,
+    /// The committed offset that the directory had at the start.
+    stored: Committed,
     /// This replica has led, or has found no contradiction in its latest leader's log.
     is_verified: bool,
 }
@@ -77,12 +58,12 @@ enum Evidence {
 }
 
 impl History {
-    pub(crate) fn new(stored: Option<Committed>, log_end: Offset) -> History {
-        let stored = stored.map(|stored| match stored.offset <= log_end {
-            true => stored,
-            false => Committed { offset: log_end, is_exact: false },
-        });
-        History { stored, ..History::default() }
+    pub(crate) fn new(mut stored: Committed, log_end: Offset) -> History {
+        // A damaged log can end below its committed offset.
+        if stored.offset > log_end {
+            stored = Committed { offset: log_end, is_exact: false };
+        }
+        History { stored, is_verified: false }
     }
 
     /// Requires a comparison with the next leader, even if that is a known voter.
@@ -92,16 +73,14 @@ impl History {
 
     /// Notes a high watermark, which makes up for what a crash has cost the stored offset.
     pub(crate) fn on_high_watermark(&mut self, offset: Offset) {
-        if let Some(stored) = &mut self.stored {
-            stored.is_exact |= offset >= stored.offset;
-        }
+        self.stored.is_exact |= offset >= self.stored.offset;
     }
 }
 
 impl Replica {
     /// The offset below which this replica never truncates.
     pub fn known_committed(&self) -> Committed {
-        let stored = self.history.stored.unwrap_or_default();
+        let stored = self.history.stored;
         Committed { offset: stored.offset.max(self.committed), ..stored }
     }
 
@@ -112,6 +91,26 @@ impl Replica {
             return self.log.end();
         }
         self.known_committed().offset
+    }
+
+    /// The offset whose batch the replica needs as an [`Input::LastBatch`](crate::io::Input).
+    #[inline]
+    pub fn batch_to_compare(&self) -> Option<Offset> {
+        let record = self.record_to_compare()?;
+        let is_loaded = match self.comparison() {
+            Some(comparison) => comparison.batch.is_some(),
+            None => self.has_last_batch(),
+        };
+        if is_loaded { None } else { Some(record.offset) }
+    }
+
+    pub(crate) fn on_last_batch(&mut self, batch: Option<Bytes>) {
+        match &mut self.role {
+            Role::Follower(Follower { comparison: Some(comparison), .. }) => {
+                comparison.batch = batch
+            }
+            _ => self.set_last_batch(batch),
+        }
     }
 
     /// Begins a comparison with the leader that this replica has just started to follow.
@@ -145,9 +144,7 @@ impl Replica {
     /// The last committed record, if the log still has it and no comparison is pending.
     fn next_record_to_compare(&self) -> Option<Offset> {
         let end = self.protected_end();
-        let is_needed = self.history.stored.is_some()
-            && end > self.log.start()
-            && self.record_to_compare().is_none();
+        let is_needed = end > self.log.start() && self.record_to_compare().is_none();
         is_needed.then(|| Offset(end.0 - 1))
     }
 
@@ -159,7 +156,7 @@ impl Replica {
     }
 
     pub(crate) fn end_comparison(&mut self) {
-        self.history.is_verified = self.history.stored.is_some();
+        self.history.is_verified = true;
         if let Role::Follower(role) = &mut self.role {
             role.comparison = None;
         }

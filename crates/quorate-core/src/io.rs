@@ -5,17 +5,26 @@
 //! again by the deadline. Output items never wait for each other. The replica holds back anything
 //! that depends on a write until [`Input::Durable`] reports that write.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
+use core::time::Duration;
 
 use bytes::Bytes;
 
-use crate::ids::{Endpoint, Epoch, Instant, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
-use crate::message::{
-    ControlRecord, ElectionRound, KRaftVersion, LogRange, Received, Request, Response, Unreachable,
-    Via,
+use crate::config::Recovered;
+use crate::ids::{
+    DirectoryId, Endpoint, Epoch, Instant, NodeId, Offset, OffsetAndEpoch, ReplicaKey,
 };
+use crate::message::{
+    ControlRecord, ElectionRound, FetchRequest, FetchResponse, KRaftVersion, LogRange, Received,
+    Request, Response, Unreachable, Via,
+};
+use crate::read::ReadTicket;
+use crate::start::StartError;
+use crate::transfer::TransferError;
+use crate::voters::VoterSet;
 
 /// The sequence number of a write. Unlike an offset, it is not reused after a truncation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -44,6 +53,24 @@ pub enum Input {
         via: Via,
         /// The request.
         request: Request,
+    },
+    /// A Fetch whose sender offers a stream. Any number of pushes can precede its response.
+    OfferStream {
+        /// The id that the pushes and the response will carry.
+        id: RequestId,
+        /// The listener that received the request.
+        via: Via,
+        /// The request.
+        request: FetchRequest,
+    },
+    /// A follower's acknowledgement in a stream. It gets no response.
+    Acknowledgement(FetchRequest),
+    /// A response that leaves an outgoing Fetch open.
+    Push {
+        /// The open Fetch.
+        id: CorrelationId,
+        /// The response.
+        response: FetchResponse<Received>,
     },
     /// An outgoing request completed or failed.
     Response {
@@ -104,8 +131,88 @@ pub enum Input {
     Storage(StorageTrouble),
     /// The operator requested a graceful shutdown.
     Shutdown,
+    /// Starts to confirm the reads that have begun so far. A leader replies with [`Reply::Read`].
+    BeginRead {
+        /// Whether the round also goes to the voters that still have one in flight.
+        overlaps: bool,
+    },
+    /// A read index from the leader. A follower takes it as a high watermark, so that its read does
+    /// not wait for the next Fetch response.
+    ReadIndex {
+        /// The epoch of the leader that confirmed the index.
+        epoch: Epoch,
+        /// The index.
+        index: Offset,
+    },
+    /// Starts to transfer the leadership. A transfer to the same voter continues. It is over when
+    /// the replica stops leading, or reports a [failure](crate::Replica::transfer_failure).
+    BeginTransfer {
+        /// The successor, which must be another voter.
+        to: NodeId,
+        /// The time that the successor has to catch up.
+        timeout: Duration,
+    },
+    /// The leader's host has stopped, or has resumed, acknowledging packets. Repeat it while the
+    /// host is silent.
+    LeaderHost {
+        /// The epoch of that leader.
+        epoch: Epoch,
+        /// Whether the host is silent.
+        is_silent: bool,
+    },
+    /// More of the response to this Fetch has arrived. This restarts the request timeout and, if
+    /// the leader is the sender, the fetch timeout.
+    ///
+    /// Differs from Kafka, where a response that takes longer than these timeouts never arrives.
+    FetchProgress(CorrelationId),
+    /// Stops serving a snapshot, whose file may be deleted unless the reply is [`Reply::Declined`].
+    /// The earliest and the latest snapshot stay, because the protocol depends on them.
+    ForgetSnapshot(OffsetAndEpoch),
+    /// The local batch that [`batch_to_compare`](crate::Replica::batch_to_compare) names, or `None`
+    /// if it is unreadable. Supply it after a start, and before each Fetch response.
+    LastBatch(Option<Bytes>),
+    /// The voters in the first batch of the FetchSnapshot response that follows. Supply them if the
+    /// replica [needs them](crate::Replica::needs_snapshot_voters).
+    SnapshotVoters(Option<VoterSet>),
+    /// Starts again on a directory that was reopened. Write ids start over, and responses to
+    /// earlier requests are ignored.
+    Restart {
+        /// The content of the directory.
+        recovered: Box<Recovered>,
+        /// The directory's new id, if that has changed.
+        new_directory_id: Option<DirectoryId>,
+    },
     /// Runs any expired timers.
     Tick,
+}
+
+impl Input {
+    /// Whether the step for this input has no output and runs no timer. Such an input precedes or
+    /// announces a response, which a timeout must not overtake, or only changes what is served.
+    pub fn is_passive(&self) -> bool {
+        matches!(
+            self,
+            Input::FetchProgress(_)
+                | Input::ForgetSnapshot(_)
+                | Input::LastBatch(_)
+                | Input::SnapshotVoters(_)
+        )
+    }
+}
+
+/// The immediate result of a step. All later effects are in the [`Output`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reply {
+    /// The replica has taken the input.
+    Done,
+    /// The input does not apply to the replica's role or log.
+    Declined,
+    /// The leader has started to confirm reads.
+    Read(ReadTicket),
+    /// The replica does not lead, the successor is not another voter, or the leader is busy.
+    TransferRefused(TransferError),
+    /// The configuration does not match the reopened directory. The replica is unchanged.
+    RestartFailed(StartError),
 }
 
 /// A storage problem.
@@ -127,7 +234,8 @@ pub struct Output {
     /// Events to deliver to the listeners, in order.
     pub events: Vec<Event>,
     /// The latest time for the next step, and its purpose. Each step replaces this value,
-    /// except that a proposal keeps a [`Timeout::Linger`] that is already due.
+    /// unless its input [is passive](Input::is_passive). A proposal keeps a [`Timeout::Linger`] that
+    /// is already due.
     pub deadline: Option<(Instant, Timeout)>,
 }
 
@@ -273,6 +381,22 @@ pub enum Message {
         id: RequestId,
         /// The response.
         response: Response<LogRange>,
+    },
+    /// A response that leaves the Fetch of an [`Input::OfferStream`] open.
+    Push {
+        /// The open Fetch.
+        id: RequestId,
+        /// The response.
+        response: FetchResponse<LogRange>,
+    },
+    /// An acknowledgement in a stream. It gets no response.
+    Acknowledgement {
+        /// The leader.
+        to: Destination,
+        /// The open Fetch.
+        id: CorrelationId,
+        /// A Fetch request at the durable end of the log.
+        request: FetchRequest,
     },
 }
 

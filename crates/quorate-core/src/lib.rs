@@ -11,8 +11,8 @@
 //!
 //! # Reading the source
 //!
-//! 1. `command.rs`: `Replica::handle`, which takes every kind of input.
-//! 2. `replica.rs`: the state, the dispatch of each input, and the work that ends a step.
+//! 1. `replica.rs`: the state. `start.rs` creates it from a directory.
+//! 2. `step.rs`: the dispatch of each input, and the work that ends a step.
 //! 3. `role.rs`: the six roles and the transitions between them.
 //! 4. `guard.rs`: the conditions that restrict a replica, and the table of what each permits.
 //! 5. `rpc/`: the request and response handlers. Begin with `vote.rs` and `fetch.rs`.
@@ -26,7 +26,6 @@ extern crate alloc;
 mod address;
 pub mod alarms;
 mod append;
-pub mod command;
 pub mod config;
 pub mod contradiction;
 mod discovery;
@@ -54,6 +53,7 @@ mod rng;
 mod role;
 mod rpc;
 mod start;
+mod step;
 mod stream;
 mod timeout;
 pub mod transfer;
@@ -67,5 +67,6 @@ pub use ids::{
     ReplicaKey,
 };
 pub use rate_limit::RateLimit;
-pub use replica::{Replica, StartError};
+pub use replica::Replica;
 pub use rpc::OWN_COPY_READER;
+pub use start::StartError;

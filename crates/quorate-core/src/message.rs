@@ -291,7 +291,7 @@ impl Received {
     }
 
     /// Whether the first batch is a copy of this encoded batch.
-    pub(crate) fn begins_with(&self, batch: &Bytes) -> bool {
+    pub fn begins_with(&self, batch: &Bytes) -> bool {
         match &self.header {
             Some(header) => batch.starts_with(&header.bytes),
             None => self.batches.first().is_some_and(|first| first.bytes == *batch),

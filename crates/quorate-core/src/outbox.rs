@@ -21,7 +21,7 @@ use core::time::Duration;
 
 use crate::ids::{Instant, NodeId};
 use crate::io::{CorrelationId, Destination, Message, Output, RequestId, Timeout, Write, WriteId};
-use crate::message::{LogRange, Request, Response};
+use crate::message::{FetchResponse, LogRange, Request, Response};
 use crate::repair::PROBE_OFFSET;
 use crate::stream::Acknowledged;
 
@@ -31,13 +31,11 @@ pub(crate) struct Context<'a> {
     pub(crate) output: &'a mut Output,
     /// The index in `output.writes` of this step's election state write, if any.
     pub(crate) election_write: Option<usize>,
-    /// The input is a Fetch that may become a stream (`stream.rs`).
-    pub(crate) offers_stream: bool,
 }
 
 impl Context<'_> {
     pub(crate) fn new(now: Instant, output: &mut Output) -> Context<'_> {
-        Context { now, output, election_write: None, offers_stream: false }
+        Context { now, output, election_write: None }
     }
 }
 
@@ -140,6 +138,8 @@ impl Hash for Outbox {
             match message {
                 Message::Request { to, id: _, request } => (to, request).hash(state),
                 Message::Response { id, response } => (id, response).hash(state),
+                Message::Push { id, response } => (id, "push", response).hash(state),
+                Message::Acknowledgement { .. } => unreachable!("it waits for no write"),
             }
         }
         slots.len().hash(state);
@@ -182,6 +182,16 @@ impl Outbox {
         response: Response<LogRange>,
     ) {
         self.send_after(cx, self.last_election, Message::Response { id, response });
+    }
+
+    /// Sends a push, under the same condition as a [response](Outbox::respond).
+    pub(crate) fn push(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: RequestId,
+        response: FetchResponse<LogRange>,
+    ) {
+        self.send_after(cx, self.last_election, Message::Push { id, response });
     }
 
     /// Sends a response that depends on no write, so admin clients get it despite a stuck disk.
@@ -311,7 +321,7 @@ impl Outbox {
         self.slots.clear();
         self.previous_round_trip = self.round_trip();
         self.min_round_trip = None;
-        self.held.retain(|(_, message)| matches!(message, Message::Response { .. }));
+        self.held.retain(|(_, message)| !matches!(message, Message::Request { .. }));
     }
 
     /// Ignores the response to the request in flight, and frees the destination for a new request.

@@ -13,10 +13,9 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
-use crate::command::Reply;
 use crate::guard::Permission;
 use crate::ids::{Epoch, NodeId, Offset, ReplicaKey};
-use crate::io::CorrelationId;
+use crate::io::{CorrelationId, Reply};
 use crate::outbox::{Completed, Context, RequestKind};
 use crate::replica::Replica;
 use crate::role::Role;
@@ -38,7 +37,8 @@ pub struct Requester {
     pub log_end: Offset,
 }
 
-/// Stands for all reads that began before it was issued. See [`Replica::begin_read`].
+/// Stands for all reads that began before it was issued. See
+/// [`Input::BeginRead`](crate::io::Input::BeginRead).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ReadTicket {
     epoch: Epoch,
@@ -229,10 +229,16 @@ impl Replica {
         if sent.last().is_some_and(|latest| self.outbox.awaits(latest.id)) { sent } else { &[] }
     }
 
-    pub(crate) fn note_read_index(&mut self, epoch: Epoch, index: Offset) -> Reply {
+    pub(crate) fn on_read_index(
+        &mut self,
+        cx: &mut Context<'_>,
+        epoch: Epoch,
+        index: Offset,
+    ) -> Reply {
         match &mut self.role {
             Role::Follower(role) if epoch == self.epoch && index > self.committed => {
                 role.read_index = role.read_index.max(Some(index));
+                self.commit_read_index(cx);
                 Reply::Done
             }
             _ => Reply::Declined,
@@ -270,7 +276,7 @@ impl Replica {
 
     /// Commits up to the latest read index, if a record of the leader's epoch proves that the log
     /// is a prefix of the leader's.
-    pub(crate) fn commit_read_index(&mut self, cx: &mut Context<'_>) {
+    fn commit_read_index(&mut self, cx: &mut Context<'_>) {
         if let Role::Follower(role) = &self.role
             && let Some(index) = role.read_index
             && self.log.last_epoch() == self.epoch

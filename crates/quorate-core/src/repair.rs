@@ -153,7 +153,7 @@ impl Replica {
         })
     }
 
-    /// Whether this replica can [restart](Replica::restart) now: it is a follower with no
+    /// Whether this replica can [restart](crate::io::Input::Restart) now: it is a follower with no
     /// write or download in progress.
     pub fn can_restart(&self) -> bool {
         matches!(&self.role, Role::Follower(role) if role.download.is_none())

@@ -320,7 +320,7 @@ impl Replica {
 
     /// Whether this replica has learned that a recovery has replaced its quorum. An alarm with its
     /// node id does not prove that, because a new voter can have the id of a retired one.
-    pub fn is_retired(&self, _now: Instant) -> bool {
+    pub fn is_retired(&self) -> bool {
         self.retirement.is_retired
     }
 }

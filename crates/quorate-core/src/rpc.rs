@@ -83,16 +83,17 @@ impl Replica {
         }
     }
 
-    /// Handles the response to an outgoing request, or the request's failure.
+    /// Handles the response to an outgoing request, or the request's failure. A push leaves its
+    /// Fetch open.
     pub(crate) fn on_response(
         &mut self,
         cx: &mut Context<'_>,
         id: CorrelationId,
         response: Result<Response<Received>, Unreachable>,
+        is_push: bool,
     ) {
         // Ignore the response if its request timed out or was sent in an earlier role.
-        let open = id.open_fetch();
-        let completed = self.outbox.take(open.unwrap_or(id)).or_else(|| self.earlier_round(id));
+        let completed = self.outbox.take(id).or_else(|| self.earlier_round(id));
         let Some(Completed { by: from, kind, sent, stream }) = completed else {
             return;
         };
@@ -100,8 +101,8 @@ impl Replica {
         {
             return self.on_rejected(cx, from, kind);
         }
-        let in_stream = open.is_some() || stream.is_some();
-        let mut stays_open = None;
+        let in_stream = is_push || stream.is_some();
+        let mut stays_open = false;
         let before = self.progress();
         let may_be_held = !matches!(&self.role, Role::Follower(role) if !role.allows_long_poll());
         let handled = match self.screen_response(from, response) {
@@ -131,7 +132,7 @@ impl Replica {
                         if in_stream && self.is_gap(&response) {
                             return self.outbox.pause(from, cx.now + self.config.retry_backoff);
                         }
-                        stays_open = open.filter(|_| response.error == ErrorCode::NONE);
+                        stays_open = is_push && response.error == ErrorCode::NONE;
                         self.on_fetch_response(cx, from, response)
                     }
                     (RequestKind::StaleFetch, Response::Fetch(_)) => return,
@@ -186,10 +187,7 @@ impl Replica {
             let search_backoff =
                 if is_search { self.config.election_timeout / 10 } else { Duration::ZERO };
             self.outbox.back_off(from, cx.now + self.config.retry_backoff.max(search_backoff));
-        } else if let Some(id) = stays_open
-            && self.epoch == before.0
-            && self.offers_stream(from)
-        {
+        } else if stays_open && self.epoch == before.0 && self.offers_stream(from) {
             let offset = stream.map_or(before.2, |last| last.offset);
             let stream = Acknowledged {
                 offset,

@@ -81,6 +81,9 @@ impl<F: FileSystem> Directory<F> {
             snapshots,
             snapshot_control,
             bootstrap,
+            is_retired,
+            committed,
+            contradiction,
             mut notes,
             store,
         } = opened;
@@ -137,6 +140,11 @@ impl<F: FileSystem> Directory<F> {
                     Err(error) => Err(bad(format!("offset {offset}: {error}"))),
                 })
                 .collect::<Result<_, _>>()?,
+            // `guard_empty_voter` can still change the loss, so `into_parts` sets it.
+            loss: None,
+            is_retired,
+            committed,
+            contradiction,
         };
         Ok(Directory {
             id,
@@ -250,7 +258,8 @@ impl<F: FileSystem> Directory<F> {
 
     /// Splits the directory into the core's recovered state and the store.
     pub fn into_parts(self) -> (Recovered, Store<F>) {
-        (self.recovered, self.store)
+        let loss = self.loss();
+        (Recovered { loss, ..self.recovered }, self.store)
     }
 }
 

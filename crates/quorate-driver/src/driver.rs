@@ -43,19 +43,15 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::command::{Command, Reply};
 use quorate_core::config::{Config, Recovered};
-use quorate_core::history::Stored;
 use quorate_core::io::{
-    CorrelationId, Event, Input, Message, Output, RequestId, StorageTrouble, Timeout, Write,
+    CorrelationId, Event, Input, Message, Output, Reply, RequestId, StorageTrouble, Timeout, Write,
     WriteId,
 };
 use quorate_core::message::{
-    FetchOutcome, Received, ReplicaDescription, Request, Response, Unreachable,
+    FetchOutcome, FetchResponse, Received, ReplicaDescription, Response, Unreachable,
 };
-use quorate_core::repair::Loss;
 use quorate_core::{Epoch, Instant, NodeId, Offset, Replica, StartError};
-use quorate_rpc::stream::Mark;
 use quorate_storage::fs::FileSystem;
 use quorate_storage::{LogReader, StorageError};
 
@@ -102,12 +98,8 @@ pub struct DriverConfig {
     pub limits: Limits,
     /// Whether to copy each step of the replica to [`Actions::steps`].
     pub records_steps: bool,
-    /// The [loss](crate::Directory::loss) of the directory. Omitting it lets a damaged voter vote.
-    pub loss: Option<Loss>,
     /// See [`Directory::formatted_ms`](crate::Directory::formatted_ms).
     pub formatted_ms: Option<i64>,
-    /// See [`Store::is_retired`](quorate_storage::Store::is_retired).
-    pub is_retired: bool,
     /// The pool from which this node, while it leads, replaces dead voters.
     pub voter_policy: Option<VoterPolicy>,
     /// Whether the requests for reads overlap, and their sender counts. The transport must then let
@@ -123,9 +115,7 @@ impl DriverConfig {
             core,
             limits,
             records_steps: false,
-            loss: None,
             formatted_ms: None,
-            is_retired: false,
             voter_policy: None,
             has_fast_reads: false,
         }
@@ -202,9 +192,7 @@ impl<R: Replies> Driver<R> {
             mut core,
             limits,
             records_steps,
-            loss,
             formatted_ms,
-            is_retired,
             voter_policy,
             has_fast_reads,
         } = config;
@@ -223,12 +211,9 @@ impl<R: Replies> Driver<R> {
         let attendance = Attendance::new(&core, spares.as_deref().map(Spares::delay));
         let alarms = Alarms::new(leader, formatted_ms, wall_ms, attendance);
         let mut output = Output::default();
-        let stored = Stored {
-            is_retired,
-            committed: Some(reader.committed_at_open()),
-            contradiction: reader.contradiction_at_open(),
-        };
-        let replica = Replica::start_guarded(core, recovered, loss, stored, now, &mut output)?;
+        let health = HealthState::new(limits, recovered.loss, now);
+        let history = HistoryState::new(reader.clone(), recovered.contradiction);
+        let replica = Replica::start(core, recovered, now, &mut output)?;
         let mut driver = Driver {
             replica,
             output,
@@ -238,7 +223,7 @@ impl<R: Replies> Driver<R> {
             fetch_timeout,
             wall_ms,
             log,
-            history: HistoryState::new(reader.clone()),
+            history,
             is_boundary_on_disk: healing::boundary_check(reader),
             committed: latest.map_or(Offset::ZERO, |latest| latest.offset),
             durable: WriteId::default(),
@@ -250,7 +235,7 @@ impl<R: Replies> Driver<R> {
             appends: AppendPattern::default(),
             alarms,
             snapshots: SnapshotState::new(limits, now),
-            health: HealthState::new(limits, loss, now),
+            health,
             service: ServiceState::default(),
             calls,
             reads: Reads::new(has_fast_reads),
@@ -264,8 +249,8 @@ impl<R: Replies> Driver<R> {
             stopping: None,
             logged_voters: None,
         };
-        driver.load_last_batch();
         driver.finish_step(now, None, 0, 0);
+        driver.load_last_batch(now);
         let mut queue = ApplyQueue::new(limits, latest);
         // A state machine that resumes does not load the snapshot, whose size delays the next one.
         if let Some(latest) = driver.replica.snapshots().last() {
@@ -357,11 +342,6 @@ impl<R: Replies> Driver<R> {
         id: CorrelationId,
         response: Result<Response<Received>, Unreachable>,
     ) {
-        // Reopening waits for an idle disk, which a busy stream never leaves.
-        let response = match id.open_fetch() {
-            Some(_) if self.wants_reopen() => Err(Unreachable::TimedOut),
-            _ => response,
-        };
         // A repair needs the leader's response to a probe. It must not end under an id that is
         // about to change, even if a shutdown prevents the reopening.
         let response = match response {
@@ -379,24 +359,35 @@ impl<R: Replies> Driver<R> {
             other => other,
         };
         match &response {
-            Ok(Response::Fetch(_)) => self.load_last_batch(),
-            Ok(Response::FetchSnapshot(chunk)) => self.load_snapshot_voters(chunk),
+            Ok(Response::Fetch(_)) => self.load_last_batch(now),
+            Ok(Response::FetchSnapshot(chunk)) => self.load_snapshot_voters(now, chunk),
             _ => {}
         }
-        let was_retired = self.replica.is_retired(now);
+        let was_retired = self.replica.is_retired();
         self.step(now, Input::Response { id, response });
-        self.actions.retires |= !was_retired && self.replica.is_retired(now);
+        self.actions.retires |= !was_retired && self.replica.is_retired();
     }
 
-    /// Whether a request is an acknowledgement or, if it is a Fetch, may offer a stream.
-    pub fn uses_stream(&self, to: NodeId, id: CorrelationId) -> bool {
-        id.open_fetch().is_some()
-            || self.limits.pipelining && !self.wants_reopen() && self.replica.offers_stream(to)
+    /// Passes in a response that leaves a Fetch open.
+    pub fn on_push(&mut self, now: Instant, id: CorrelationId, response: FetchResponse<Received>) {
+        // Reopening waits for an idle disk, which a busy stream never leaves. A repair must not end
+        // under an id that is about to change.
+        if self.wants_reopen() || self.new_directory_id().is_some() {
+            self.step(now, Input::Response { id, response: Err(Unreachable::TimedOut) });
+            return;
+        }
+        self.load_last_batch(now);
+        self.step(now, Input::Push { id, response });
     }
 
-    /// Reports that more of a Fetch response has arrived. See [`Replica::on_fetch_progress`].
+    /// Whether a Fetch to this node offers a stream.
+    pub fn offers_stream(&self, to: NodeId) -> bool {
+        self.limits.pipelining && !self.wants_reopen() && self.replica.offers_stream(to)
+    }
+
+    /// Reports that more of a Fetch response has arrived. See [`Input::FetchProgress`].
     pub fn on_fetch_progress(&mut self, now: Instant, id: CorrelationId) {
-        self.replica.on_fetch_progress(now, id);
+        self.step(now, Input::FetchProgress(id));
     }
 
     /// The epoch and the leader whose host this node should probe.
@@ -404,15 +395,13 @@ impl<R: Replies> Driver<R> {
         if self.limits.host_probes { self.replica.leader_to_probe(now) } else { None }
     }
 
-    /// Reports a result of those probes. See [`Command::LeaderHost`].
+    /// Reports a result of those probes. See [`Input::LeaderHost`].
     pub fn on_leader_host(&mut self, now: Instant, epoch: Epoch, is_silent: bool) {
-        let reply =
-            self.replica.handle(now, Command::LeaderHost { epoch, is_silent }, &mut self.output);
-        if is_silent && matches!(reply, Reply::Done) {
+        let reply = self.step(now, Input::LeaderHost { epoch, is_silent });
+        if is_silent && reply == Reply::Done {
             let timeout_at = now + self.fetch_timeout;
             self.on_service_input(ServiceInput::LeaderHostSilent { timeout_at });
         }
-        self.step(now, Input::Tick);
     }
 
     /// Appends records in one batch, if the replica leads `epoch`.
@@ -462,6 +451,10 @@ impl<R: Replies> Driver<R> {
                     self.actions.requests.push((to, id, request))
                 }
                 Message::Response { id, response } => self.route_response(now, id, response),
+                Message::Push { id, response } => self.push(now, id, Response::Fetch(response)),
+                Message::Acknowledgement { to, id, request } => {
+                    self.actions.acknowledgements.push((to, id, request));
+                }
             }
         }
         // Both lists are put back to reuse their allocations, so handlers must not step the replica.
@@ -515,36 +508,19 @@ impl<R: Replies> Driver<R> {
         self.store_final_committed();
     }
 
-    fn step(&mut self, now: Instant, input: Input) {
-        self.step_marked(now, input, None);
-    }
-
-    fn step_marked(&mut self, now: Instant, input: Input, mark: Option<Mark>) {
-        let recorded = self.records_steps.then(|| (input.clone(), mark));
+    /// Gives the replica an input. Only a restart takes another way, so a recording is complete.
+    fn step(&mut self, now: Instant, input: Input) -> Reply {
+        let recorded = self.records_steps.then(|| input.clone());
         let (messages, events) = (self.output.messages.len(), self.output.events.len());
-        match (input, mark) {
-            (Input::Request { id, via, request: Request::Fetch(request) }, Some(mark)) => {
-                let command = match mark {
-                    Mark::Offer => Command::OfferStream { id, via, request },
-                    _ => Command::Acknowledge(request),
-                };
-                self.replica.handle(now, command, &mut self.output);
-            }
-            (input, _) => self.replica.step(now, input, &mut self.output),
-        }
+        let reply = self.replica.step(now, input, &mut self.output);
         self.finish_step(now, recorded, messages, events);
         self.report_catch_up();
         self.unblock_service(now, events);
+        reply
     }
 
     /// Queues the writes of a step. `messages` and `events` count the output of earlier steps.
-    fn finish_step(
-        &mut self,
-        now: Instant,
-        input: Option<(Input, Option<Mark>)>,
-        messages: usize,
-        events: usize,
-    ) {
+    fn finish_step(&mut self, now: Instant, input: Option<Input>, messages: usize, events: usize) {
         let recorded = self.records_steps.then(|| Output {
             writes: self.output.writes.clone(),
             snapshot_writes: self.output.snapshot_writes.clone(),
@@ -558,8 +534,7 @@ impl<R: Replies> Driver<R> {
         self.queue_snapshot_writes(now);
         if let Some(output) = recorded {
             let writes = self.actions.writes[writes..].to_vec();
-            let (input, mark) = input.unzip();
-            self.actions.steps.push(Step { now, input, mark: mark.flatten(), output, writes });
+            self.actions.steps.push(Step { now, input, output, writes });
         }
     }
 

@@ -139,6 +139,7 @@ impl Disk {
             epochs,
             bootstrap,
             control: control.collect(),
+            loss: self.loss,
             ..Recovered::default()
         }
     }

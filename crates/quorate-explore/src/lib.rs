@@ -26,6 +26,8 @@
 //!   abandons a request, the explorer checks that a late result has no effect.
 //! - **A crash and its restart are one event.** Peers cannot distinguish a stopped replica from a
 //!   silent one.
+//! - **The committed offset is never stored.** It may trail by any amount, so a restarted replica
+//!   compares histories only once it has learned a high watermark again.
 //! - **Durable writes are reported one at a time.** Group commit reports several together, which
 //!   only removes interleavings.
 //!

@@ -13,13 +13,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
 
 use bytes::Bytes;
-use quorate_core::command::{Command, Reply};
 use quorate_core::contradiction::Contradiction;
 use quorate_core::guard::Guard;
-use quorate_core::history::Stored;
 use quorate_core::io::{
-    CorrelationId, Event, Input, Message, NotAppended, Output, ProposalId, RequestId, Timeout,
-    Write, WriteId,
+    CorrelationId, Event, Input, Message, NotAppended, Output, ProposalId, Reply, RequestId,
+    Timeout, Write, WriteId,
 };
 use quorate_core::message::{
     ErrorCode, FetchOutcome, FetchResponse, LogRange, Received, Request, Response, Unreachable,
@@ -223,16 +221,14 @@ impl Node {
         deeds: &mut Vec<Deed>,
     ) -> Result<Node, String> {
         let config = cluster.configs[usize::from(place)].clone();
-        let recovered = disk.recovered(cluster.bootstrap.clone(), batches);
+        let mut recovered = disk.recovered(cluster.bootstrap.clone(), batches);
         let mut output = Output::default();
         let now = Instant::default();
-        let mut stored = Stored::default();
         if matches!(cluster.scenario.start, Start::Contradicted) {
             let log_end = OffsetAndEpoch::default();
-            stored.contradiction = Some(Contradiction { id: 0, leader: NodeId(1), log_end });
+            recovered.contradiction = Some(Contradiction { id: 0, leader: NodeId(1), log_end });
         }
-        let start =
-            || Replica::start_guarded(config, recovered, disk.loss, stored, now, &mut output);
+        let start = || Replica::start(config, recovered, now, &mut output);
         let replica = guarded(start)?.map_err(|error| format!("does not start: {error}"))?;
         let mut node = Node {
             place,
@@ -257,10 +253,7 @@ impl Node {
             has_failed: false,
         };
         node.absorb(output, cluster, batches, deeds)?;
-        if node.replica.guards().any(|guard| guard == Guard::UnverifiedHistory) {
-            let last = node.disk.log.last().map(|id| batches.get(*id).bytes.clone());
-            node.handle(Command::LastBatch(last), cluster, batches, deeds)?;
-        }
+        node.load_last_batch(cluster, batches, deeds)?;
         node.check(cluster, batches)?;
         Ok(node)
     }
@@ -332,28 +325,33 @@ impl Node {
                 node.open.push(Open { asker: *from, tag, vote, is_contested });
                 let id = RequestId(u64::from(*from) << 8 | u64::from(tag));
                 let via = cluster.via.clone();
-                let command = match (*request).clone() {
+                let input = match (*request).clone() {
                     Request::Fetch(request) if cluster.scenario.has_streams => {
-                        Command::OfferStream { id, via, request }
+                        Input::OfferStream { id, via, request }
                     }
-                    request => Command::Step(Input::Request { id, via, request }),
+                    request => Input::Request { id, via, request },
                 };
-                node.handle(command, cluster, batches, deeds)?;
+                node.step(input, cluster, batches, deeds)?;
                 // A stale request can legitimately look invalid.
                 node.odd = node.odd.filter(|_| !is_late);
             }
             Happening::Acknowledgement(request) => {
                 let Request::Fetch(request) = request else { unreachable!("only a Fetch is open") };
-                node.handle(Command::Acknowledge(request.clone()), cluster, batches, deeds)?;
+                node.step(Input::Acknowledgement(request.clone()), cluster, batches, deeds)?;
             }
             Happening::Answer { slot, answer } => {
                 let id = match *slot {
-                    PUSH => node.asked.values().find(|it| it.1).map(|(id, _)| id.in_stream()),
-                    LATE_PUSH => Some(CorrelationId(0).in_stream()),
+                    PUSH => node.asked.values().find(|it| it.1).map(|(id, _)| *id),
+                    LATE_PUSH => Some(CorrelationId(0)),
                     _ => node.asked.remove(slot).map(|(id, _)| id),
                 };
                 let id = id.ok_or("receives an unexpected response")?;
-                let input = Input::Response { id, response: (*answer).clone() };
+                let input = match (*answer).clone() {
+                    Ok(Response::Fetch(response)) if matches!(*slot, PUSH | LATE_PUSH) => {
+                        Input::Push { id, response }
+                    }
+                    response => Input::Response { id, response },
+                };
                 node.step(input, cluster, batches, deeds)?;
                 // Unlike on a connection, a push can be overtaken here by a later one.
                 node.odd.take_if(|odd| *slot == PUSH && odd.contains(LOWER_HIGH_WATERMARK));
@@ -408,31 +406,38 @@ impl Node {
         Ok(node)
     }
 
+    /// Supplies the batch that the replica compares with its leader's, if it needs one.
+    fn load_last_batch(
+        &mut self,
+        cluster: &Cluster,
+        batches: &mut Batches,
+        deeds: &mut Vec<Deed>,
+    ) -> Result<(), String> {
+        let Some(offset) = self.replica.batch_to_compare() else { return Ok(()) };
+        let batch = self.log.iter().map(|id| batches.get(*id)).find(|batch| offset < batch.end);
+        let batch = batch.ok_or_else(|| format!("compares {offset}, which is not in its log"))?;
+        self.step(Input::LastBatch(Some(batch.bytes.clone())), cluster, batches, deeds).map(drop)
+    }
+
     fn step(
         &mut self,
         input: Input,
         cluster: &Cluster,
         batches: &mut Batches,
         deeds: &mut Vec<Deed>,
-    ) -> Result<(), String> {
-        self.handle(Command::Step(input), cluster, batches, deeds).map(drop)
-    }
-
-    fn handle(
-        &mut self,
-        command: Command,
-        cluster: &Cluster,
-        batches: &mut Batches,
-        deeds: &mut Vec<Deed>,
     ) -> Result<Reply, String> {
-        // Only a step computes the next deadline.
-        let deadline = self.deadline.filter(|_| !matches!(command, Command::Step(_)));
-        let mut output = Output { deadline, ..Output::default() };
+        if matches!(
+            input,
+            Input::Response { response: Ok(Response::Fetch(_)), .. } | Input::Push { .. }
+        ) {
+            self.load_last_batch(cluster, batches, deeds)?;
+        }
+        let mut output = Output { deadline: self.deadline, ..Output::default() };
         let before: Vec<Guard> = self.replica.guards().collect();
         let mut reach = cluster.reach.borrow_mut();
         reach.guards.extend(&before);
-        let handle = |command| self.replica.handle(self.now, command, &mut output);
-        let reply = guarded(|| reach.count(command, handle))?;
+        let step = |input| self.replica.step(self.now, input, &mut output);
+        let reply = guarded(|| reach.count(input, step))?;
         for guard in before {
             self.check_guard(guard, &output)?;
         }
@@ -507,7 +512,8 @@ impl Node {
         self.forget(cluster, deeds)?;
         for message in output.messages {
             match message {
-                Message::Request { to, id, request } if id.open_fetch().is_some() => {
+                Message::Acknowledgement { to, request, .. } => {
+                    let request = Request::Fetch(request);
                     self.check_request(&request, true, cluster, batches)?;
                     let to = u8::try_from(node_at(&to.endpoint)).expect("few nodes");
                     deeds.push(Deed::Ask { slot: ACKNOWLEDGEMENT, to, request });
@@ -530,25 +536,35 @@ impl Node {
                 // Nobody does anything about it.
                 Message::Response { id: TOOL, .. } => {}
                 Message::Response { id, response } => {
-                    let (id, is_push) = id.open_fetch().map_or((id, false), |fetch| (fetch, true));
-                    let (asker, tag) = (u8::try_from(id.0 >> 8), u8::try_from(id.0 & 0xff));
-                    let (Ok(to), Ok(tag)) = (asker, tag) else {
-                        return Err(format!("responds to the unknown request {id:?}"));
-                    };
-                    let place =
-                        self.open.iter().position(|open| open.asker == to && open.tag == tag);
-                    let Some(place) = place else {
-                        return Err(format!("responds twice to a request from node {to}"));
-                    };
-                    let open =
-                        if is_push { self.open[place].clone() } else { self.open.remove(place) };
-                    self.check_response(&open, &response)?;
-                    let answer = self.filled(response, batches);
-                    deeds.push(Deed::Reply { to, tag, answer, is_push });
+                    deeds.push(self.reply(id, response, false, batches)?);
+                }
+                Message::Push { id, response } => {
+                    deeds.push(self.reply(id, Response::Fetch(response), true, batches)?);
                 }
             }
         }
         self.forget(cluster, deeds)
+    }
+
+    fn reply(
+        &mut self,
+        id: RequestId,
+        response: Response<LogRange>,
+        is_push: bool,
+        batches: &Batches,
+    ) -> Result<Deed, String> {
+        let (asker, tag) = (u8::try_from(id.0 >> 8), u8::try_from(id.0 & 0xff));
+        let (Ok(to), Ok(tag)) = (asker, tag) else {
+            return Err(format!("responds to the unknown request {id:?}"));
+        };
+        let place = self.open.iter().position(|open| open.asker == to && open.tag == tag);
+        let Some(place) = place else {
+            return Err(format!("responds twice to a request from node {to}"));
+        };
+        let open = if is_push { self.open[place].clone() } else { self.open.remove(place) };
+        self.check_response(&open, &response)?;
+        let answer = self.filled(response, batches);
+        Ok(Deed::Reply { to, tag, answer, is_push })
     }
 
     fn submit(&mut self, id: WriteId, write: Write, batches: &mut Batches) -> Result<(), String> {
@@ -600,7 +616,7 @@ impl Node {
             let mut replica = self.replica.clone();
             let mut output = Output::default();
             let input = Input::Response { id, response: Err(Unreachable::Reset) };
-            guarded(|| replica.handle(self.now, Command::Step(input), &mut output))?;
+            guarded(|| replica.step(self.now, input, &mut output))?;
             // A replica that finds no server ready draws a random number in each step. The hash
             // omits that. Only the faults of a scenario lead there.
             let has_faults = self.disk.loss.is_some() || !cluster.scenario.script.is_empty();
@@ -633,7 +649,8 @@ impl Node {
                         let mut received = Received::default();
                         if range.generation == self.generation {
                             let log = self.log.iter().map(|id| batches.get(*id));
-                            let within = log.filter(|b| b.base >= range.from && b.end <= range.to);
+                            let within =
+                                log.filter(|batch| range.from < batch.end && batch.end <= range.to);
                             received.batches = within.cloned().collect();
                         } else {
                             error = ErrorCode::NOT_LEADER_OR_FOLLOWER;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use quorate_core::ids::{Endpoint, NodeId};
 use quorate_core::io::CorrelationId;
+use quorate_core::message::FetchRequest;
 use quorate_core::message::{Received, Request, Response, Unreachable};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -67,7 +68,7 @@ struct Overlapping {
 }
 
 /// The latest acknowledgement, with the id of its Fetch.
-type Acknowledgements = watch::Receiver<Option<(CorrelationId, Request)>>;
+type Acknowledgements = watch::Receiver<Option<(CorrelationId, FetchRequest)>>;
 
 /// The newest request to a destination; the older ones are forgotten.
 pub(crate) type Newest = watch::Receiver<Option<Outgoing>>;
@@ -177,9 +178,13 @@ impl Peer {
                     }
                     End::Superseded => break,
                 };
-                let is_push = self.link.as_ref().is_some_and(|link| link.stream.is_some());
-                let id = if is_push { outgoing.id.in_stream() } else { outgoing.id };
-                let event = PeerEvent::Response { id, to: self.to, response };
+                let is_open = self.link.as_ref().is_some_and(|link| link.stream.is_some());
+                let id = outgoing.id;
+                let event = match response {
+                    Ok(Response::Fetch(response)) if is_open => PeerEvent::Push { id, response },
+                    response => PeerEvent::Response { id, to: self.to, response },
+                };
+                let is_push = matches!(event, PeerEvent::Push { .. });
                 if self.shared.events.send(event).await.is_err() {
                     return;
                 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use quorate_core::ids::{Endpoint, Epoch, NodeId};
 use quorate_core::io::{CorrelationId, Destination};
+use quorate_core::message::{FetchRequest, FetchResponse};
 use quorate_core::message::{Received, Request, Response, Unreachable};
 use quorate_wire::message::DescribedLink;
 use tokio::sync::{mpsc, watch};
@@ -89,6 +90,13 @@ pub enum PeerEvent {
         /// The response, or the reason why there is none.
         response: Result<Response<Received>, Unreachable>,
     },
+    /// A response has arrived that leaves its Fetch open.
+    Push {
+        /// The id that was passed to [`Peers::send`].
+        id: CorrelationId,
+        /// The response.
+        response: FetchResponse<Received>,
+    },
     /// The peer closed an idle connection. It may have stopped.
     Closed {
         /// The destination.
@@ -138,7 +146,7 @@ pub(crate) struct Shared {
 struct Slot {
     newest: watch::Sender<Option<Outgoing>>,
     /// Only the latest matters, because each covers the earlier ones.
-    acknowledgements: watch::Sender<Option<(CorrelationId, Request)>>,
+    acknowledgements: watch::Sender<Option<(CorrelationId, FetchRequest)>>,
     path: watch::Receiver<Option<Path>>,
     host_returns: watch::Sender<()>,
     last_used: u64,
@@ -284,12 +292,6 @@ impl Peers {
         request: Request,
         offers_stream: bool,
     ) {
-        if let Some(fetch) = id.open_fetch().filter(|_| offers_stream) {
-            if let Some(slot) = self.slots.get(&to.id) {
-                slot.acknowledgements.send_replace(Some((fetch, request)));
-            }
-            return;
-        }
         self.sends += 1;
         if !self.slots.contains_key(&to.id) && self.slots.len() >= MAX_PEERS {
             self.forget_oldest();
@@ -321,6 +323,13 @@ impl Peers {
         });
         slot.last_used = self.sends;
         slot.newest.send_replace(Some(outgoing));
+    }
+
+    /// Sends an acknowledgement in the stream of the Fetch `id`, replacing one that is still unsent.
+    pub fn acknowledge(&self, to: NodeId, id: CorrelationId, request: FetchRequest) {
+        if let Some(slot) = self.slots.get(&to) {
+            slot.acknowledgements.send_replace(Some((id, request)));
+        }
     }
 
     fn forget_oldest(&mut self) {

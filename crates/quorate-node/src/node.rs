@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
+use quorate_core::config::Recovered;
 use quorate_core::contradiction::RELEASE_VARIABLE;
 use quorate_core::wording::term;
 use quorate_core::{DirectoryId, NodeId};
@@ -318,29 +319,32 @@ fn start_driver<F: FileSystem>(
 ) -> Result<(Driver<Channels>, ApplyQueue, Store<F>), StartError> {
     directory.guard_empty_voter(&config.core.static_voters).map_err(StartError::Storage)?;
     let mut driver_config = DriverConfig::new(config.core.clone());
-    (driver_config.limits, driver_config.loss) = (limits, directory.loss());
+    driver_config.limits = limits;
     driver_config.limits.tail_bytes = config.tail_bytes;
     driver_config.formatted_ms = directory.formatted_ms();
     driver_config.voter_policy = voter_policy;
     driver_config.has_fast_reads = true;
-    let (recovered, mut store) = directory.into_parts();
-    release_contradiction(&mut store).map_err(StartError::Storage)?;
-    driver_config.is_retired = store.is_retired();
+    let (mut recovered, mut store) = directory.into_parts();
+    release_contradiction(&mut recovered, &mut store).map_err(StartError::Storage)?;
     let (driver, queue) = Driver::start(driver_config, recovered, store.reader(), wall_ms())?;
     Ok((driver, queue, store))
 }
 
 /// Removes a stored contradiction that the environment names. That is the way out for a container
 /// in which the operator cannot delete the file.
-fn release_contradiction<F: FileSystem>(store: &mut Store<F>) -> Result<(), StorageError> {
+fn release_contradiction<F: FileSystem>(
+    recovered: &mut Recovered,
+    store: &mut Store<F>,
+) -> Result<(), StorageError> {
     let Ok(released) = std::env::var(RELEASE_VARIABLE) else { return Ok(()) };
-    let Some(stored) = store.reader().contradiction_at_open() else { return Ok(()) };
+    let Some(stored) = recovered.contradiction else { return Ok(()) };
     let id = stored.name();
     if !released.split(',').any(|name| name.trim().eq_ignore_ascii_case(&id)) {
         tracing::warn!(id, "{RELEASE_VARIABLE} does not name this node's file two-histories");
         return Ok(());
     }
     tracing::warn!(id, "removing the file two-histories, as {RELEASE_VARIABLE} requests");
+    recovered.contradiction = None;
     store.release_contradiction()
 }
 

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::config::Recovered;
-use quorate_core::io::{CorrelationId, ElectionState, Event, Message, Snapshot, WriteId};
+use quorate_core::io::{CorrelationId, ElectionState, Event, RequestId, Snapshot, WriteId};
 use quorate_core::message::{ControlRecord, ReplicaDescription, Request};
+use quorate_core::message::{LogRange, Response};
 use quorate_core::repair::Loss;
 use quorate_core::voters::VoterSet;
 use quorate_core::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
@@ -405,6 +406,14 @@ impl Facts {
     }
 }
 
+/// A replica's message. A push is a Fetch response here, and an acknowledgement a Fetch request,
+/// because every rule for those also holds in a stream.
+#[derive(Debug)]
+pub(crate) enum Rpc {
+    Request { id: CorrelationId, request: Request },
+    Response { id: RequestId, response: Response<LogRange> },
+}
+
 /// Something that happened.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Seen<'a> {
@@ -427,7 +436,13 @@ pub(crate) enum Seen<'a> {
     /// A replica tells its listeners.
     Event { node: usize, event: &'a Event },
     /// A replica sends; an answer comes with what was asked.
-    Sent { node: usize, message: &'a Message, asked: Option<&'a Request> },
+    Sent {
+        node: usize,
+        message: &'a Rpc,
+        asked: Option<&'a Request>,
+        /// The message is a push or an acknowledgement.
+        in_stream: bool,
+    },
     /// A request of a replica has come to its end.
     Ended { node: usize, id: CorrelationId },
     /// A process has taken its inputs and done what they asked for.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::io::{CorrelationId, RequestId, SnapshotWrite, WriteId};
+use quorate_core::message::FetchResponse;
 use quorate_core::message::{Received, Request, Response, Unreachable};
 use quorate_core::{Epoch, Instant, Offset, OffsetAndEpoch};
 use quorate_driver::LeaderToken;
@@ -180,6 +181,10 @@ pub(crate) enum Inbound {
         from: usize,
         id: CorrelationId,
         response: Result<Response<Received>, Unreachable>,
+    },
+    Push {
+        id: CorrelationId,
+        response: FetchResponse<Received>,
     },
     Durable(WriteId),
     StoreFailed(StorageError),

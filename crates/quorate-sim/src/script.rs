@@ -5,8 +5,8 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_core::config::{Config, Recovered};
-use quorate_core::history::Stored;
 use quorate_core::io::{Event, Input, Message, RequestId, SnapshotWrite, Write, WriteId};
 use quorate_core::message::{
     ControlRecord, CurrentLeader, ErrorCode, FetchOutcome, FetcherHighWatermark, Received, Request,
@@ -15,13 +15,15 @@ use quorate_core::message::{
 use quorate_core::repair::Loss;
 use quorate_core::voters::VoterSet;
 use quorate_core::{Endpoint, Instant, NodeId, Offset, ReplicaKey};
-use quorate_rpc::stream::Mark;
+use quorate_wire::batch::BatchHeader;
 
 /// A replica's inputs and outputs since its last start.
 #[derive(Clone, Debug, Default)]
 pub struct Recording {
     /// The steps, the start first.
     pub steps: Vec<Step>,
+    /// The local batch of the latest comparison. A script says only whether the leader's differs.
+    last_batch: Option<Bytes>,
 }
 
 /// One input and its output.
@@ -44,34 +46,31 @@ pub struct Step {
 }
 
 impl Recording {
-    pub(crate) fn of_start(
-        config: &Config,
-        recovered: &Recovered,
-        loss: Option<Loss>,
-        stored: Stored,
-    ) -> Recording {
-        let lost = match loss {
+    pub(crate) fn of_start(config: &Config, recovered: &Recovered) -> Recording {
+        let lost = match recovered.loss {
             None => "",
             Some(Loss::ElectionState) => " lost=election-state",
             Some(Loss::Votes) => " lost=votes",
             Some(Loss::Unknown) => " lost=unknown",
             Some(_) => " lost=records",
         };
-        let retired = if stored.is_retired { " retired" } else { "" };
-        let contradicted = stored
+        let retired = if recovered.is_retired { " retired" } else { "" };
+        let contradicted = recovered
             .contradiction
             .map_or(String::new(), |stored| format!(" contradicted={}", stored.leader));
-        let committed = stored.committed.unwrap_or_default();
+        let committed = recovered.committed;
         let clean = if committed.is_exact { " clean-stop" } else { "" };
         let committed = format!(" committed={}{clean}", committed.offset);
         let commands =
             vec![opening(config, recovered) + lost + retired + &contradicted + &committed];
-        Recording { steps: vec![Step { commands, ..Step::default() }] }
+        Recording { steps: vec![Step { commands, ..Step::default() }], last_batch: None }
     }
 
-    pub(crate) fn begin_step(&mut self, now: Instant, input: &Input, mark: Option<Mark>) {
-        let (mut line, from) = command(input);
-        line.extend(mark.map(|mark| if mark == Mark::Offer { " offer" } else { " ack" }));
+    pub(crate) fn begin_step(&mut self, now: Instant, input: &Input) {
+        if let Input::LastBatch(batch) = input {
+            self.last_batch.clone_from(batch);
+        }
+        let (line, from) = command(input, self.last_batch.as_ref());
         let at = format!("at {}", us(now.since_start()));
         let before = self
             .steps
@@ -84,7 +83,9 @@ impl Recording {
         }
         commands.push(line);
         let asker = match input {
-            Input::Request { id, .. } => from.map(|from| (*id, from)),
+            Input::Request { id, .. } | Input::OfferStream { id, .. } => {
+                from.map(|from| (*id, from))
+            }
             _ => None,
         };
         self.steps.push(Step { commands, asker, ..Step::default() });
@@ -239,18 +240,28 @@ fn control<'a>(records: impl Iterator<Item = &'a (Offset, ControlRecord)>) -> St
 }
 
 /// The command of an input, and who sent it.
-fn command(input: &Input) -> (String, Option<String>) {
+fn command(input: &Input, last_batch: Option<&Bytes>) -> (String, Option<String>) {
     let line = match input {
         Input::Request { request, .. } => {
             let (from, line) = self::request(request);
             return (line, Some(from));
         }
+        Input::OfferStream { request, .. } => {
+            let (from, line) = self::request(&Request::Fetch(request.clone()));
+            return (line + " offer", Some(from));
+        }
+        Input::Acknowledgement(request) => {
+            self::request(&Request::Fetch(request.clone())).1 + " ack"
+        }
+        Input::Push { id, response } => {
+            let response = Response::Fetch(response.clone());
+            format!("<- push #{} {}", id.0, self::response(&response, last_batch))
+        }
         Input::Response { id, response: Ok(response) } => {
-            let (kind, id) = id.open_fetch().map_or(("reply", *id), |fetch| ("push", fetch));
-            format!("<- {kind} #{} {}", id.0, self::response(response))
+            format!("<- reply #{} {}", id.0, self::response(response, last_batch))
         }
         Input::Response { id, response: Err(why) } => {
-            format!("<- #{} unreachable {}", id.open_fetch().unwrap_or(*id).0, unreachable(*why))
+            format!("<- #{} unreachable {}", id.0, unreachable(*why))
         }
         Input::Propose { epoch, records, .. } => {
             let sizes: Vec<String> =
@@ -271,6 +282,24 @@ fn command(input: &Input) -> (String, Option<String>) {
         }
         Input::Storage(_) => "storage failed".to_owned(),
         Input::Shutdown => "shutdown".to_owned(),
+        Input::BeginRead { overlaps: false } => "read".to_owned(),
+        Input::BeginRead { overlaps: true } => "overlapping-read".to_owned(),
+        Input::ReadIndex { epoch, index } => format!("read-index {index} epoch={epoch}"),
+        Input::BeginTransfer { to, timeout } => format!("transfer {to} timeout={}", us(*timeout)),
+        Input::LeaderHost { epoch, is_silent } => {
+            format!("host {} epoch={epoch}", if *is_silent { "silent" } else { "responds" })
+        }
+        Input::FetchProgress(id) => format!("<- #{} progress", id.0),
+        Input::ForgetSnapshot(id) => format!("forget-snapshot {id}"),
+        Input::LastBatch(None) => "last-batch unreadable".to_owned(),
+        Input::LastBatch(Some(batch)) => {
+            let header = BatchHeader::parse(batch).expect("storage has checked the batch");
+            let (base, end) = (header.base_offset, header.end_offset());
+            format!("last-batch {base}..{end}@{}:{}", header.partition_leader_epoch, batch.len())
+        }
+        Input::SnapshotVoters(None) => "snapshot-voters".to_owned(),
+        Input::SnapshotVoters(Some(set)) => format!("snapshot-voters voters={}", voters(set)),
+        Input::Restart { .. } => unreachable!("a driver records a restart as a start"),
         Input::Tick => "tick".to_owned(),
     };
     (line, None)
@@ -385,7 +414,7 @@ fn current(current: &CurrentLeader, error: ErrorCode) -> String {
     format!("epoch={} leader={leader}{endpoint} error={}", current.epoch, error.0)
 }
 
-fn response(response: &Response<Received>) -> String {
+fn response(response: &Response<Received>, last_batch: Option<&Bytes>) -> String {
     match response {
         Response::Vote(vote) => format!(
             "vote {} {}",
@@ -415,12 +444,17 @@ fn response(response: &Response<Received>) -> String {
                         let len = batch.bytes.len();
                         format!("{}..{}@{}:{len}", batch.base, batch.end, batch.epoch)
                     });
-                    let batches: Vec<String> = batches.collect();
+                    let mut batches: Vec<String> = batches.collect();
+                    let differs = last_batch.is_some_and(|ours| !received.begins_with(ours));
+                    let other = if differs { ":other" } else { "" };
+                    if let Some(first) = batches.first_mut() {
+                        first.push_str(other);
+                    }
                     if !batches.is_empty() {
                         let _ = write!(text, " batches={}", batches.join(","));
                     }
                     if let Some(header) = &received.header {
-                        let _ = write!(text, " header={}..{}", header.base, header.end);
+                        let _ = write!(text, " header={}..{}{other}", header.base, header.end);
                     }
                     let records = received.batches.iter().flat_map(|batch| &batch.control);
                     text.push_str(&control(records));

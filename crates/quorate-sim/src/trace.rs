@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_core::Offset;
-use quorate_core::io::{Event, Input, Message, SnapshotWrite};
+use quorate_core::io::{Event, Input, SnapshotWrite};
 use quorate_core::message::{
     ErrorCode, FetchOutcome, FetcherHighWatermark, LogRange, Payload, Received, Request, Response,
     SnapshotRange, SnapshotSlice, Unreachable,
@@ -121,16 +121,11 @@ pub(crate) fn told(input: &Input) -> String {
     }
 }
 
-pub(crate) fn message(message: &Message) -> String {
-    match message {
-        Message::Request { request, .. } => self::request(request),
-        Message::Response { response, .. } => {
-            let slice = |range: &SnapshotRange| {
-                format!("{} bytes at {} of {}", range.len, range.position, range.size)
-            };
-            self::response(response, |range: &LogRange| span(range.from, range.to), slice)
-        }
-    }
+pub(crate) fn sent_response(response: &Response<LogRange>) -> String {
+    let slice = |range: &SnapshotRange| {
+        format!("{} bytes at {} of {}", range.len, range.position, range.size)
+    };
+    self::response(response, |range: &LogRange| span(range.from, range.to), slice)
 }
 
 pub(crate) fn request(request: &Request) -> String {

@@ -8,8 +8,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::contradiction::Contradiction;
-use quorate_core::history::Committed;
 use quorate_core::{Epoch, Offset};
 use quorate_wire::batch::BatchHeader;
 
@@ -28,29 +26,11 @@ pub struct LogReader<F: FileSystem> {
     fs: F,
     shared: Arc<Shared<F>>,
     dir: PathBuf,
-    pub(crate) committed: Committed,
-    pub(crate) contradiction: Option<Contradiction>,
 }
 
 impl<F: FileSystem> LogReader<F> {
     pub(crate) fn new(log: &Log<F>) -> LogReader<F> {
-        LogReader {
-            fs: log.fs().clone(),
-            shared: log.shared().clone(),
-            dir: log.dir().to_owned(),
-            committed: Committed::default(),
-            contradiction: None,
-        }
-    }
-
-    /// The committed offset that the directory had when it was opened.
-    pub fn committed_at_open(&self) -> Committed {
-        self.committed
-    }
-
-    /// The contradiction that the directory had when it was opened.
-    pub fn contradiction_at_open(&self) -> Option<Contradiction> {
-        self.contradiction
+        LogReader { fs: log.fs().clone(), shared: log.shared().clone(), dir: log.dir().to_owned() }
     }
 
     /// The batch that contains this offset, if it is in the log and readable.

@@ -63,6 +63,12 @@ pub struct Opened<F: FileSystem> {
     /// The 0-0 checkpoint; absent in directories formatted by Kafka before 4.4 without initial
     /// voters, and not read where there is a snapshot.
     pub bootstrap: Option<Checkpoint>,
+    /// Whether a recovery has replaced this log's quorum.
+    pub is_retired: bool,
+    /// The stored committed offset.
+    pub committed: Committed,
+    /// The stored contradiction, if it still holds for this log.
+    pub contradiction: Option<Contradiction>,
     /// The anomalies and truncations found during recovery, for logging.
     pub notes: Vec<Note>,
     /// The open store.
@@ -78,9 +84,6 @@ pub struct Store<F: FileSystem> {
     leader_changes: Vec<(Offset, ControlRecord)>,
     /// The election state, if any, was not written by Quorate.
     is_new: bool,
-    is_retired: bool,
-    committed: Committed,
-    contradiction: Option<Contradiction>,
     lock: F::Lock,
 }
 
@@ -142,18 +145,11 @@ impl<F: FileSystem> Store<F> {
             snapshots: recovered.snapshots,
             snapshot_control: recovered.snapshot_control,
             bootstrap: recovered.bootstrap,
+            is_retired,
+            committed,
+            contradiction,
             notes: recovered.notes,
-            store: Store {
-                committer: recovered.committer,
-                fs,
-                dir,
-                leader_changes,
-                is_new,
-                is_retired,
-                committed,
-                contradiction,
-                lock,
-            },
+            store: Store { committer: recovered.committer, fs, dir, leader_changes, is_new, lock },
         })
     }
 
@@ -175,22 +171,13 @@ impl<F: FileSystem> Store<F> {
         self.committer.await_other_voters(self.is_new)
     }
 
-    /// Whether the directory was [retired](Committer::retire) when it was opened.
-    pub fn is_retired(&self) -> bool {
-        self.is_retired
-    }
-
-    /// Removes the stored contradiction, because the operator has chosen a history. Call it before
-    /// [`reader`](Store::reader).
+    /// Removes any stored contradiction, because the operator has chosen a history.
     ///
     /// # Errors
     ///
     /// An I/O error.
     pub fn release_contradiction(&mut self) -> Result<(), StorageError> {
-        if self.contradiction.take().is_some() {
-            self.committer.store_contradiction(None)?;
-        }
-        Ok(())
+        self.committer.store_contradiction(None)
     }
 
     /// That record, after the first one of the unbroken run of records with the same voters.
@@ -219,10 +206,7 @@ impl<F: FileSystem> Store<F> {
 
     /// Returns a log reader that can run concurrently with the commit thread.
     pub fn reader(&self) -> LogReader<F> {
-        let mut reader = LogReader::new(self.committer.log());
-        reader.committed = self.committed;
-        reader.contradiction = self.contradiction;
-        reader
+        LogReader::new(self.committer.log())
     }
 
     /// Returns the writer of the committed offset, which can run concurrently with the commit

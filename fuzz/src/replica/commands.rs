@@ -1,9 +1,8 @@
-//! The commands other than a step, and what must hold after each.
+//! The inputs with a reply, or on which a reply depends, and what must hold after each.
 
 use bytes::Bytes;
-use quorate_core::command::{Command, Reply};
 use quorate_core::ids::Offset;
-use quorate_core::io::{CorrelationId, Input, Output};
+use quorate_core::io::{CorrelationId, Input, Output, Reply};
 use quorate_core::message::{ErrorCode, Response};
 use quorate_core::read::{ReadState, ReadTicket};
 
@@ -13,8 +12,11 @@ use super::{Driver, making};
 use crate::source::Source;
 
 /// The names under which accepted commands are counted. A read counts once it is confirmed.
-pub(super) const NAMES: [&str; 11] = [
-    "Step",
+pub(super) const NAMES: [&str; 14] = [
+    "Push",
+    "SnapshotVoters",
+    "a comparison that accepts the leader",
+    "a comparison that finds another history",
     "BeginRead",
     "ReadIndex",
     "BeginTransfer",
@@ -23,7 +25,7 @@ pub(super) const NAMES: [&str; 11] = [
     "LastBatch",
     "Restart",
     "OfferStream",
-    "Acknowledge",
+    "Acknowledgement",
     "LeaderHost",
 ];
 
@@ -45,34 +47,34 @@ impl Driver<'_> {
             1 => {
                 let (epoch, index) = (making::epoch(source, facts), making::offset(source, facts));
                 let is_current = epoch == facts.epoch;
-                let is_accepted = self.accepts("ReadIndex", Command::ReadIndex { epoch, index });
+                let is_accepted = self.accepts("ReadIndex", Input::ReadIndex { epoch, index });
                 assert!(is_current || !is_accepted, "takes a read index of epoch {epoch}");
             }
             2 => {
                 let (to, timeout) = (making::node(source), making::waiting(source));
-                if self.accepts("BeginTransfer", Command::BeginTransfer { to, timeout }) {
-                    let is_peer =
-                        to != self.config.node && self.replica.voters().find(to).is_some();
-                    assert!(is_peer && self.replica.leading_epoch().is_some(), "transfers to {to}");
-                }
+                let is_peer = to != self.config.node && self.replica.voters().find(to).is_some();
+                let may_transfer = is_peer && self.replica.leading_epoch().is_some();
+                let is_accepted =
+                    self.accepts("BeginTransfer", Input::BeginTransfer { to, timeout });
+                assert!(may_transfer || !is_accepted, "transfers to {to}");
             }
             3 => {
                 let Some(sent) = self.life.sent.iter().nth_back(source.below(4)) else { return };
-                self.accepts("FetchProgress", Command::FetchProgress(sent.id));
+                self.accepts("FetchProgress", Input::FetchProgress(sent.id));
             }
             4 => {
                 let at = source.below(facts.snapshots.len().max(1));
                 let Some(snapshot) = facts.snapshots.get(at) else { return };
                 let (id, is_inner) = (snapshot.id, 0 < at && at + 1 < facts.snapshots.len());
-                let is_forgotten = self.accepts("ForgetSnapshot", Command::ForgetSnapshot(id));
+                let is_forgotten = self.accepts("ForgetSnapshot", Input::ForgetSnapshot(id));
                 assert_eq!(is_forgotten, is_inner, "only the earliest and latest snapshot stay");
                 self.life.facts.snapshots.retain(|it| !is_forgotten || it.id != id);
             }
             6 => {
                 let epoch = making::epoch(source, facts);
                 let is_current = epoch == facts.epoch;
-                let command = Command::LeaderHost { epoch, is_silent: source.below(3) > 0 };
-                let is_accepted = self.accepts("LeaderHost", command);
+                let input = Input::LeaderHost { epoch, is_silent: source.below(3) > 0 };
+                let is_accepted = self.accepts("LeaderHost", input);
                 assert!(is_current || !is_accepted, "takes a hint about epoch {epoch}");
             }
             _ => self.restart(source),
@@ -81,22 +83,24 @@ impl Driver<'_> {
     }
 
     pub(super) fn load_last_batch(&mut self, source: &mut Source<'_>) {
-        let batch = source.pick(&[Some(making::BATCH), Some(making::BATCH), Some(b"other"), None]);
-        self.accepts("LastBatch", Command::LastBatch(batch.map(Bytes::from_static)));
+        if self.replica.batch_to_compare().is_some() {
+            let batch =
+                source.pick(&[Some(making::BATCH), Some(making::BATCH), Some(b"other"), None]);
+            self.accepts("LastBatch", Input::LastBatch(batch.map(Bytes::from_static)));
+        }
     }
 
-    fn accepts(&mut self, name: &'static str, command: Command) -> bool {
-        let is_accepted = self.handle_without_output(command) == Reply::Done;
+    pub(super) fn load_snapshot_voters(&mut self, source: &mut Source<'_>) {
+        if self.replica.needs_snapshot_voters() {
+            let voters = source.flag().then(|| making::voters(source));
+            self.accepts("SnapshotVoters", Input::SnapshotVoters(voters));
+        }
+    }
+
+    pub(super) fn accepts(&mut self, name: &'static str, input: Input) -> bool {
+        let is_accepted = self.run(input) == Reply::Done;
         self.reach.commands.extend(is_accepted.then_some(name));
         is_accepted
-    }
-
-    /// The typed wrappers of these commands drop the output, so there must be none.
-    fn handle_without_output(&mut self, command: Command) -> Reply {
-        let mut output = Output::default();
-        let reply = self.replica.handle(self.now, command, &mut output);
-        assert_eq!(output, Output::default());
-        reply
     }
 
     /// Reopens the directory, which can hold anything. Earlier requests can still get responses.
@@ -105,11 +109,11 @@ impl Driver<'_> {
             return;
         }
         let (mut recovered, mut bounds) = making::recovered(source);
-        let loss = making::damage(source, &mut recovered, &mut bounds);
+        making::damage(source, &mut recovered, &mut bounds);
         let facts = Facts::new(&self.config, &recovered, bounds);
         let (before, mut output) = (self.replica.clone(), Output::default());
-        let command = Command::Restart(Box::new(recovered), loss, None);
-        if self.replica.handle(self.now, command, &mut output) != Reply::Done {
+        let restart = Input::Restart { recovered: Box::new(recovered), new_directory_id: None };
+        if self.replica.step(self.now, restart, &mut output) != Reply::Done {
             return assert_eq!((&self.replica, output), (&before, Output::default()));
         }
         self.reach.commands.insert("Restart");
@@ -124,13 +128,13 @@ impl Driver<'_> {
 
     fn begin_read(&mut self) {
         let overlaps = self.reads.len() % 3 == 1;
-        let command = if overlaps { Command::BeginOverlappingRead } else { Command::BeginRead };
-        let reply = self.handle_without_output(command);
-        assert_eq!(matches!(reply, Reply::Read(_)), self.replica.leading_epoch().is_some());
+        let leads = self.replica.leading_epoch().is_some();
+        let committed = self.life.facts.high_watermark;
+        let last_request = self.life.last_correlation;
+        self.life.may_overlap |= overlaps && leads;
+        let reply = self.run(Input::BeginRead { overlaps });
+        assert_eq!(matches!(reply, Reply::Read(_)), leads);
         if let Reply::Read(ticket) = reply {
-            self.life.may_overlap |= overlaps;
-            let (committed, last_request) =
-                (self.life.facts.high_watermark, self.life.last_correlation);
             self.reads.push(Read { ticket, committed, last_request, has_proof: false });
         }
     }

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use quorate_core::Replica;
-use quorate_core::command::Command;
 use quorate_core::guard::Guard;
 use quorate_core::ids::Offset;
 use quorate_core::io::{Event, Input, Message, Output, RequestId, Write};
@@ -13,9 +12,9 @@ use quorate_core::repair::{Loss, PROBE_OFFSET};
 
 #[derive(Debug, Default)]
 pub(super) struct GuardRules {
-    /// The guards that were active before the current command.
+    /// The guards that were active before the current step.
     before: Vec<Guard>,
-    /// Whether the command can release requests that were created earlier, under other guards.
+    /// Whether the step can release requests that were created earlier, under other guards.
     releases_requests: bool,
     /// The requests that must be rejected. A response can wait for a write, and outlast its guard.
     to_reject: BTreeMap<RequestId, Guard>,
@@ -34,10 +33,10 @@ impl GuardRules {
         rules
     }
 
-    pub(super) fn before(&mut self, replica: &Replica, command: &Command) {
+    pub(super) fn before(&mut self, replica: &Replica, input: &Input) {
         self.before = replica.guards().collect();
-        self.releases_requests = matches!(command, Command::Step(Input::Durable { .. }));
-        if let Command::Step(Input::Request { id, request, .. }) = command
+        self.releases_requests = matches!(input, Input::Durable { .. });
+        if let Input::Request { id, request, .. } = input
             && let Some(guard) = self.before.iter().find(|guard| must_reject(**guard, request))
         {
             self.to_reject.insert(*id, *guard);

@@ -187,10 +187,10 @@ impl Life {
         }
         for message in messages {
             match message {
-                Message::Request { id, request, .. } if id.open_fetch().is_some() => {
-                    assert!(id.open_fetch().is_some_and(|fetch| replica.awaits(fetch)));
+                Message::Acknowledgement { id, request, .. } => {
+                    assert!(replica.awaits(id), "acknowledges outside a stream");
                     assert_eq!(replica.guards().next(), None, "acknowledges under a guard");
-                    self.on_request(replica, &request);
+                    self.on_request(replica, &Request::Fetch(request));
                 }
                 Message::Request { to, id, request } => {
                     assert!(id > self.last_correlation || !self.is_known(id), "{id:?} twice");
@@ -206,10 +206,18 @@ impl Life {
                         self.sent.pop_front();
                     }
                 }
-                Message::Response { id, response } => self.on_response(id, &response),
+                Message::Response { id, response } => {
+                    self.offers.remove(&id);
+                    let api = self.unanswered.remove(&id).expect("asked, and not answered before");
+                    self.on_response(api, &response);
+                }
+                Message::Push { id, response } => {
+                    assert!(self.offers.contains(&id), "a push without an open Fetch");
+                    self.on_response(ApiKey::Fetch, &Response::Fetch(response));
+                }
             }
         }
-        // The round leaves in the step after the read, unless it waits for a write.
+        // The round leaves in the step of the read, unless it waits for a write.
         if self.facts.durable == self.facts.last_write {
             self.may_overlap = false;
         }
@@ -429,15 +437,7 @@ impl Life {
         );
     }
 
-    fn on_response(&mut self, id: RequestId, response: &Response<LogRange>) {
-        let api = match id.open_fetch() {
-            Some(fetch) => self.offers.contains(&fetch).then_some(ApiKey::Fetch),
-            None => {
-                self.offers.remove(&id);
-                self.unanswered.remove(&id)
-            }
-        };
-        let api = api.expect("asked, and not answered before");
+    fn on_response(&self, api: ApiKey, response: &Response<LogRange>) {
         let request = match api {
             ApiKey::DescribeQuorum => Request::DescribeQuorum,
             ApiKey::DescribeReplica => Request::DescribeReplica,

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::config::{Config, Recovered};
+use quorate_core::contradiction::Contradiction;
+use quorate_core::history::Committed;
 use quorate_core::ids::{
     DirectoryId, Endpoint, Endpoints, Epoch, ListenerName, NodeId, Offset, OffsetAndEpoch,
     ReplicaKey,
@@ -135,12 +137,13 @@ pub(super) fn recovered(source: &mut Source<'_>) -> (Recovered, Vec<(Offset, Epo
     (found, bounds)
 }
 
-/// Gives a directory an earlier static voter list, a loss, both or neither.
+/// Gives a directory any of an earlier static voter list, a loss, a committed offset, and a
+/// retirement or a contradiction.
 pub(super) fn damage(
     source: &mut Source<'_>,
     found: &mut Recovered,
     bounds: &mut Vec<(Offset, Epoch)>,
-) -> Option<Loss> {
+) {
     if let Some(election) = &mut found.election {
         election.voters = voters(source).ids().collect();
     }
@@ -156,7 +159,22 @@ pub(super) fn damage(
             Recovered { bootstrap: std::mem::take(&mut found.bootstrap), ..Recovered::default() };
         bounds.clear();
     }
-    loss
+    found.loss = loss;
+    // The offset of a damaged log can be beyond its end.
+    let ends = ends(bounds, found.log_end.plus(1));
+    let ends: Vec<Offset> = ends.iter().map(|end| end.offset).chain([found.log_end]).collect();
+    if source.flag() {
+        found.committed = Committed { offset: source.pick(&ends), is_exact: source.flag() };
+    }
+    match source.below(16) {
+        1 => found.is_retired = true,
+        2 => {
+            let log_end = OffsetAndEpoch::new(found.log_end, Epoch::MAX);
+            found.contradiction =
+                Some(Contradiction { id: 1, leader: replica_id(source), log_end });
+        }
+        _ => {}
+    }
 }
 
 fn leader_change(source: &mut Source<'_>) -> ControlRecord {
@@ -343,7 +361,7 @@ fn current(source: &mut Source<'_>, facts: &Facts) -> CurrentLeader {
 }
 
 /// As the edge lets them through: at least one, ids not negative.
-fn voters(source: &mut Source<'_>) -> VoterSet {
+pub(super) fn voters(source: &mut Source<'_>) -> VoterSet {
     let set = source.byte();
     let with_directories = set & 0x20 != 0;
     let ids = (0..5).filter(|id| set & (1 << id) != 0 || (set & 0x1f == 0 && *id == ME.0));

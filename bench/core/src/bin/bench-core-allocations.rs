@@ -8,6 +8,7 @@ use std::cell::Cell;
 
 use allocation_counter::measure;
 use quorate_bench_core::Quorum;
+use quorate_core::io::Reply;
 use quorate_core::io::{Input, Output};
 use quorate_core::{Instant, Replica};
 
@@ -22,25 +23,21 @@ thread_local! {
     static COUNTS: Cell<[u64; INPUTS.len()]> = const { Cell::new([0; INPUTS.len()]) };
 }
 
-fn counted(replica: &mut Replica, now: Instant, input: Input, output: &mut Output) {
+fn counted(replica: &mut Replica, now: Instant, input: Input, output: &mut Output) -> Reply {
     let kind = match &input {
         Input::Propose { .. } => 0,
         Input::Tick => 1,
         Input::Durable { .. } => 2,
         Input::Request { .. } => 3,
         Input::Response { .. } => 4,
-        Input::Resign { .. }
-        | Input::SnapshotFrozen { .. }
-        | Input::MoveLogStart { .. }
-        | Input::SnapshotStored { .. }
-        | Input::SnapshotReceived { .. }
-        | Input::Storage(_)
-        | Input::Shutdown => 5,
+        _ => 5,
     };
-    let count = measure(|| replica.step(now, input, output)).count_total;
+    let mut reply = Reply::Done;
+    let count = measure(|| reply = replica.step(now, input, output)).count_total;
     let mut counts = COUNTS.get();
     counts[kind] += count;
     COUNTS.set(counts);
+    reply
 }
 
 fn main() {

@@ -177,10 +177,8 @@ fn is_observed(permission: Permission, guards: &[Guard]) -> bool {
             let log_end = OffsetAndEpoch::default();
             let vote = VoteRequest { voter: None, replica: key, epoch, log_end, pre_vote: true };
             let via = Via(ListenerName::new("C"));
-            replica.dispatch(
-                cx,
-                Input::Request { id: RequestId(1), via, request: Request::Vote(vote) },
-            );
+            let input = Input::Request { id: RequestId(1), via, request: Request::Vote(vote) };
+            replica.step(now, input, cx.output);
             return replica.epoch >= epoch;
         }
         Campaign => {

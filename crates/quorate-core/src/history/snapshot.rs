@@ -37,7 +37,7 @@ impl Replica {
     pub(crate) fn admit_snapshot(&mut self, id: OffsetAndEpoch) -> bool {
         // The voters from `format` can differ within one history.
         let is_recorded = self.voters_offset().is_some_and(|at| at >= Offset::ZERO);
-        let has_voters = self.history.stored.is_some() && is_recorded && self.is_voter();
+        let has_voters = is_recorded && self.is_voter();
         let Role::Follower(role) = &mut self.role else { return false };
         if has_voters && role.snapshot_check != SnapshotCheck::Passed {
             role.snapshot_check = SnapshotCheck::Pending { id, voters: None };
@@ -50,6 +50,11 @@ impl Replica {
             return false;
         }
         true
+    }
+
+    /// Whether an [`Input::SnapshotVoters`](crate::io::Input) must precede a FetchSnapshot response.
+    pub fn needs_snapshot_voters(&self) -> bool {
+        self.snapshot_to_check().is_some()
     }
 
     /// The snapshot whose voters this replica is about to read.

@@ -39,6 +39,7 @@ impl Replica {
         id: RequestId,
         via: Via,
         request: FetchRequest,
+        offers_stream: bool,
     ) {
         let until = cx.now + max_wait(&request);
         let mut fetch = Parked { id, via, request, until };
@@ -59,7 +60,7 @@ impl Replica {
         let has_missed_commit = self.may_have_missed_commit(&fetch.request);
         if let FetchOutcome::Records(_) = outcome {
             self.acknowledge(cx, &fetch.request, false);
-            if cx.offers_stream && self.voters.voters().contains(&fetch.request.replica) {
+            if offers_stream && self.voters.voters().contains(&fetch.request.replica) {
                 return self.open_stream(cx.now, fetch);
             }
         } else if let Role::Leader(leader) = &mut self.role {
@@ -72,7 +73,7 @@ impl Replica {
             fetch.until = fetch.until.min(cx.now + linger);
         }
         if must_respond_now(&outcome) || fetch.until <= cx.now {
-            self.respond_to_fetch(cx, fetch.id, &fetch, outcome);
+            self.respond_to_fetch(cx, &fetch, outcome);
         } else {
             self.park(cx, fetch);
         }
@@ -269,24 +270,31 @@ impl Replica {
 
     pub(crate) fn complete_fetch(&mut self, cx: &mut Context<'_>, fetch: &Parked) {
         let outcome = self.position(&fetch.request);
-        self.respond_to_fetch(cx, fetch.id, fetch, outcome);
+        self.respond_to_fetch(cx, fetch, outcome);
     }
 
     pub(crate) fn respond_to_fetch(
         &mut self,
         cx: &mut Context<'_>,
-        id: RequestId,
         fetch: &Parked,
         outcome: FetchOutcome<LogRange>,
     ) {
-        let response = FetchResponse {
+        let response = self.fetch_response(fetch, outcome);
+        self.outbox.respond(cx, fetch.id, Response::Fetch(response));
+    }
+
+    pub(crate) fn fetch_response(
+        &self,
+        fetch: &Parked,
+        outcome: FetchOutcome<LogRange>,
+    ) -> FetchResponse<LogRange> {
+        FetchResponse {
             error: ErrorCode::NONE,
             current: self.current_leader_for(fetch.request.replica.id, &fetch.via),
             high_watermark: self.high_watermark,
             log_start: Some(self.log.start()),
             outcome,
-        };
-        self.outbox.respond(cx, id, Response::Fetch(response));
+        }
     }
 
     /// Rejects a parked Fetch because this replica is no longer the leader.

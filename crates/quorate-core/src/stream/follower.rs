@@ -2,7 +2,7 @@
 
 use crate::ids::{NodeId, Offset};
 use crate::io::Message;
-use crate::message::{ErrorCode, FetchOutcome, FetchResponse, Received, Request};
+use crate::message::{ErrorCode, FetchOutcome, FetchResponse, Received};
 use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::Role;
@@ -43,8 +43,8 @@ impl Replica {
             *last = Acknowledged { offset: durable, is_due: false };
             if let Some(to) = self.leader_destination(role).filter(|to| self.offers_stream(to.id)) {
                 // The open Fetch has already waited for the election state of this epoch.
-                let request = Request::Fetch(self.fetch_request(self.log.durable_end_and_epoch()));
-                cx.output.messages.push(Message::Request { to, id: id.in_stream(), request });
+                let request = self.fetch_request(self.log.durable_end_and_epoch());
+                cx.output.messages.push(Message::Acknowledgement { to, id, request });
             }
         }
     }

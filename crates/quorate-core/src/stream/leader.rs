@@ -5,7 +5,6 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::ids::{Instant, NodeId, Offset};
-use crate::io::RequestId;
 use crate::message::{FetchOutcome, FetchRequest, LogRange};
 use crate::outbox::Context;
 use crate::replica::Replica;
@@ -161,7 +160,7 @@ impl Replica {
                 self.complete_fetch(cx, &stream.fetch);
             } else {
                 // More records would exceed the window.
-                self.send_records(cx, stream, stream.fetch.id, stream.pushed);
+                self.respond_to_fetch(cx, &stream.fetch, self.unpushed(stream, stream.pushed));
             }
             return false;
         };
@@ -175,13 +174,13 @@ impl Replica {
                 stream.pushed_at = cx.now;
             }
             let end = end.max(stream.pushed);
-            self.send_records(cx, stream, stream.fetch.id.in_stream(), end);
+            self.push(cx, stream, end);
             // The follower does not acknowledge a push that only raises the high watermark.
             let is_acknowledged =
                 end > stream.pushed || stream.high_watermark == self.high_watermark;
             if is_acknowledged || stream.heartbeat_at <= cx.now {
                 if !is_acknowledged {
-                    self.send_records(cx, stream, stream.fetch.id.in_stream(), end);
+                    self.push(cx, stream, end);
                 }
                 stream.heartbeat_at = cx.now + heartbeat_interval(request);
             }
@@ -191,10 +190,15 @@ impl Replica {
         true
     }
 
-    fn send_records(&mut self, cx: &mut Context<'_>, stream: &Stream, id: RequestId, to: Offset) {
+    fn push(&mut self, cx: &mut Context<'_>, stream: &Stream, to: Offset) {
+        let response = self.fetch_response(&stream.fetch, self.unpushed(stream, to));
+        self.outbox.push(cx, stream.fetch.id, response);
+    }
+
+    /// The records below `to` that the follower has not been sent.
+    fn unpushed(&self, stream: &Stream, to: Offset) -> FetchOutcome<LogRange> {
         let (from, generation) = (stream.pushed, self.log.generation());
-        let range = LogRange { from, to, max_bytes: MAX_RECORD_BYTES, generation };
-        self.respond_to_fetch(cx, id, &stream.fetch, FetchOutcome::Records(range));
+        FetchOutcome::Records(LogRange { from, to, max_bytes: MAX_RECORD_BYTES, generation })
     }
 }
 

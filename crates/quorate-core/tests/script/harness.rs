@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use quorate_core::command::{Command, Reply};
 use quorate_core::contradiction::Contradiction;
 use quorate_core::io::{
     Content, CorrelationId, Destination, ElectionState, Input, Message, Output, ProposalId,
-    ReceivedSnapshot, RequestId, StorageTrouble, Timeout, Write, WriteId,
+    ReceivedSnapshot, Reply, RequestId, StorageTrouble, Timeout, Write, WriteId,
 };
-use quorate_core::message::{Request, Via};
+use quorate_core::message::{Request, Response, Via};
 use quorate_core::read::{ReadState, ReadTicket, Requester};
 use quorate_core::{Epoch, Instant, NodeId, Offset, Replica};
 
@@ -61,8 +60,8 @@ impl Harness {
                 let epoch = words.value("epoch")?.map_or(self.epoch(), Epoch);
                 self.step(Input::Resign { epoch })?;
             }
-            "read" => self.read(Command::BeginRead)?,
-            "overlapping-read" => self.read(Command::BeginOverlappingRead)?,
+            "read" => self.read(false)?,
+            "overlapping-read" => self.read(true)?,
             "requester" => {
                 let end = self.replica()?.requester().map(|it| it.log_end);
                 self.line(end.map_or("does not count".into(), |end| format!("counts, end={end}")));
@@ -83,9 +82,7 @@ impl Harness {
             }
             "read-index" => {
                 let epoch = words.value("epoch")?.map_or(self.epoch(), Epoch);
-                if self.replica_mut()?.on_read_index(epoch, Offset(words.parse()?)) {
-                    self.step(Input::Tick)?;
-                }
+                self.step(Input::ReadIndex { epoch, index: Offset(words.parse()?) })?;
             }
             "transfer" => self.transfer(&mut words)?,
             "durable" => self.durable(&words.next()?)?,
@@ -97,6 +94,13 @@ impl Harness {
                 let to = peers::place(&words.next()?)?;
                 self.step(Input::MoveLogStart { to })?;
             }
+            "forget-snapshot" => self.step(Input::ForgetSnapshot(peers::place(&words.next()?)?))?,
+            "last-batch" => {
+                let text = Some(words.next()?).filter(|text| text != "unreadable");
+                let batch = text.map(|text| peers::batch(&text)).transpose()?;
+                self.step(Input::LastBatch(batch.map(|batch| batch.bytes)))?;
+            }
+            "snapshot-voters" => self.snapshot_voters(&mut words)?,
             "stored" => {
                 let id = peers::place(&words.next()?)?;
                 let through = words.parse()?;
@@ -121,10 +125,7 @@ impl Harness {
                     "responds" => false,
                     other => return Err(format!("unknown state of a host: {other}")),
                 };
-                let command = Command::LeaderHost { epoch, is_silent };
-                let replica = self.replica.as_mut().ok_or("there is no replica")?;
-                replica.handle(self.now, command, &mut Output::default());
-                self.step(Input::Tick)?;
+                self.step(Input::LeaderHost { epoch, is_silent })?;
             }
             "shutdown" => self.step(Input::Shutdown)?,
             "tick" => self.step(Input::Tick)?,
@@ -190,28 +191,19 @@ impl Harness {
         self.replica.as_ref().ok_or_else(|| "there is no replica".into())
     }
 
-    fn replica_mut(&mut self) -> Result<&mut Replica, String> {
-        self.replica.as_mut().ok_or_else(|| "there is no replica".into())
+    fn read(&mut self, overlaps: bool) -> Result<(), String> {
+        self.last_read += 1;
+        self.step(Input::BeginRead { overlaps })
     }
 
-    fn read(&mut self, command: Command) -> Result<(), String> {
-        self.last_read += 1;
-        let now = self.now;
-        match self.replica_mut()?.handle(now, command, &mut Output::default()) {
-            Reply::Read(ticket) => self.reads.push((self.last_read, ticket)),
-            _ => self.line(format!("read   #{} not the leader", self.last_read)),
-        }
-        self.step(Input::Tick)
+    fn snapshot_voters(&mut self, words: &mut Words) -> Result<(), String> {
+        let voters = words.text("voters").map(|text| super::replica::voters(&text));
+        self.step_once(Input::SnapshotVoters(voters.transpose()?))
     }
 
     fn transfer(&mut self, words: &mut Words) -> Result<(), String> {
         let timeout = time(&words.text("timeout").unwrap_or("10000ms".into()))?;
-        let (now, to) = (self.now, NodeId(words.parse()?));
-        match self.replica_mut()?.begin_transfer(now, to, timeout) {
-            Ok(()) => self.is_transferring = true,
-            Err(error) => self.line(format!("transfer refused: {error:?}")),
-        }
-        self.step(Input::Tick)
+        self.step(Input::BeginTransfer { to: NodeId(words.parse()?), timeout })
     }
 
     /// Prints the reads that have ended, and a transfer that has failed.
@@ -261,10 +253,10 @@ impl Harness {
         *self = Harness { now, is_disk_instant, is_by_hand, ..Harness::default() };
         self.node = description.config.node.0;
         self.last_election = description.recovered.election.clone();
-        self.contradiction = description.stored.contradiction;
+        self.contradiction = description.recovered.contradiction;
         let mut output = Output::default();
-        let Description { config, recovered, loss, stored, .. } = description;
-        match Replica::start_guarded(config, recovered, loss, stored, now, &mut output) {
+        let Description { config, recovered, .. } = description;
+        match Replica::start(config, recovered, now, &mut output) {
             Ok(replica) => self.replica = Some(replica),
             Err(refused) => {
                 self.line(format!("refused to start: {refused}"));
@@ -277,11 +269,10 @@ impl Harness {
 
     /// Restarts the running replica on a reopened directory, described as for `replica`.
     fn restart(&mut self, words: &mut Words) -> Result<(), String> {
-        let Description { recovered, loss, .. } = description(words)?;
+        let Description { recovered, .. } = description(words)?;
         self.last_election = recovered.election.clone();
         self.unfinished.clear();
-        self.handle(Command::Restart(Box::new(recovered), loss, None))?;
-        self.settle()
+        self.step(Input::Restart { recovered: Box::new(recovered), new_directory_id: None })
     }
 
     /// One input, and what a driver does after it.
@@ -291,19 +282,36 @@ impl Harness {
     }
 
     fn step_once(&mut self, input: Input) -> Result<(), String> {
-        self.handle(Command::Step(input))
-    }
-
-    fn handle(&mut self, command: Command) -> Result<(), String> {
         let now = self.now;
         let replica = self.replica.as_mut().ok_or("there is no replica")?;
-        let mut output = Output::default();
-        // The content of `batches=` in a Fetch response, for one record of the log's last epoch.
-        let epoch = replica.describe(now).log_end.epoch;
-        let batch = |at: quorate_core::Offset| format!("batch {at}..{}@{epoch}", at.plus(1)).into();
-        // A recording of the simulator has only the sizes of batches.
-        replica.load_last_batch(|at| (!self.is_by_hand).then(|| batch(at)));
-        replica.handle(now, command, &mut output);
+        let mut output = Output { deadline: self.deadline, ..Output::default() };
+        // A recording of the simulator has its own `last-batch` commands.
+        if let Some(at) = replica.batch_to_compare().filter(|_| !self.is_by_hand) {
+            // The content of `batches=` in a Fetch response, for one record of the log's last epoch.
+            let epoch = replica.describe(now).log_end.epoch;
+            let batch = format!("batch {at}..{}@{epoch}", at.plus(1));
+            replica.step(now, Input::LastBatch(Some(batch.into())), &mut output);
+        }
+        let is_read = matches!(input, Input::BeginRead { .. });
+        let is_transfer = matches!(input, Input::BeginTransfer { .. });
+        let is_passive = input.is_passive();
+        match replica.step(now, input, &mut output) {
+            Reply::Read(ticket) => self.reads.push((self.last_read, ticket)),
+            Reply::Declined if is_read => {
+                self.line(format!("read   #{} not the leader", self.last_read));
+            }
+            Reply::TransferRefused(error) => self.line(format!("transfer refused: {error:?}")),
+            Reply::RestartFailed(error) => return Err(error.to_string()),
+            Reply::Done | Reply::Declined => self.is_transferring |= is_transfer,
+        }
+        if is_passive {
+            let nothing = Output { deadline: self.deadline, ..Output::default() };
+            return if output == nothing {
+                Ok(())
+            } else {
+                Err("a passive input has output".into())
+            };
+        }
         self.take(output)?;
         self.print_results()
     }
@@ -385,8 +393,8 @@ impl Harness {
 
     fn take_message(&mut self, message: Message) -> Result<(), String> {
         match message {
-            Message::Request { to, id, request } if id.open_fetch().is_some() => {
-                self.line(print::outgoing(&to, &request, false) + " (ack)");
+            Message::Acknowledgement { to, request, .. } => {
+                self.line(print::outgoing(&to, &Request::Fetch(request), false) + " (ack)");
             }
             Message::Request { to, id, request } => {
                 // Which server is asked for the leader is chance.
@@ -398,12 +406,13 @@ impl Harness {
                 self.asked.push((to.id, id, request));
             }
             Message::Response { id, response } => {
-                let (asker, kind) = match id.open_fetch() {
-                    Some(fetch) => (self.askers.get(&fetch).cloned(), " (push)"),
-                    None => (self.askers.remove(&id), ""),
-                };
-                let asker = asker.ok_or("a request is answered twice")?;
-                self.line(format!("-> {asker:<3} {}{kind}", print::response(&response)));
+                let asker = self.askers.remove(&id).ok_or("a request is answered twice")?;
+                self.line(format!("-> {asker:<3} {}", print::response(&response)));
+            }
+            Message::Push { id, response } => {
+                let asker = self.askers.get(&id).ok_or("a push follows the response")?;
+                let response = print::response(&Response::Fetch(response));
+                self.line(format!("-> {asker:<3} {response} (push)"));
             }
         }
         Ok(())
@@ -415,14 +424,15 @@ impl Harness {
             let to = words.next()?;
             let age = usize::from(from == "late");
             let (to, id, request) = self.asked_of(&to, age)?;
-            let id = if from == "push" { id.in_stream() } else { id };
-            if matches!(request, Request::FetchSnapshot(_)) {
-                let voters = words.text("voters").map(|text| super::replica::voters(&text));
-                let voters = voters.transpose()?;
-                self.replica_mut()?.load_snapshot_voters(|| voters);
+            if matches!(request, Request::FetchSnapshot(_)) && !self.is_by_hand {
+                self.snapshot_voters(words)?;
             }
-            let response = peers::answer(self, to, &request, words)?;
-            return self.step(Input::Response { id, response });
+            return match peers::answer(self, to, &request, words)? {
+                Ok(Response::Fetch(response)) if from == "push" => {
+                    self.step(Input::Push { id, response })
+                }
+                response => self.step(Input::Response { id, response }),
+            };
         }
         let kind = words.next()?;
         if kind == "unreachable" {
@@ -433,8 +443,9 @@ impl Harness {
         }
         if kind == "progress" {
             let (_, id, _) = self.asked_of(&from, 0)?;
-            self.handle(Command::FetchProgress(id))?;
-            return self.step(Input::Tick);
+            self.step_once(Input::FetchProgress(id))?;
+            // Only a later step moves the deadline.
+            return if self.is_by_hand { Ok(()) } else { self.step(Input::Tick) };
         }
         let request = peers::request(self, &from, &kind, words)?;
         self.last_request += 1;
@@ -444,16 +455,15 @@ impl Harness {
         let is_fetch = matches!(request, Request::Fetch(_));
         self.askers.insert(id, from);
         let (via, is_offer, is_ack) = (Via(listener), words.flag("offer"), words.flag("ack"));
-        let command = match request {
-            Request::Fetch(request) if is_offer => Command::OfferStream { id, via, request },
+        let input = match request {
+            Request::Fetch(request) if is_offer => Input::OfferStream { id, via, request },
             Request::Fetch(request) if is_ack => {
                 self.askers.remove(&id);
-                Command::Acknowledge(request)
+                Input::Acknowledgement(request)
             }
-            request => Command::Step(Input::Request { id, via, request }),
+            request => Input::Request { id, via, request },
         };
-        self.handle(command)?;
-        self.settle()?;
+        self.step(input)?;
         if self.out.is_empty() && self.askers.contains_key(&id) {
             self.line(if is_fetch { "(parked)".into() } else { "(held)".into() });
         }

@@ -279,19 +279,7 @@ fn fetch_outcome(words: &mut Words) -> Result<FetchOutcome<Received>, String> {
     }
     let mut batches = Vec::new();
     for text in words.text("batches").iter().flat_map(|text| text.split(',')) {
-        let (text, bytes) = match text.split_once(':') {
-            Some((text, len)) => (text, Bytes::from(vec![b'x'; parse(len)?])),
-            None => (text, Bytes::from(format!("batch {text}"))),
-        };
-        let (offsets, epoch) = text.split_once('@').ok_or("batches=FROM..TO@EPOCH,...")?;
-        let (base, end) = range(offsets)?;
-        batches.push(ReceivedBatch {
-            base: Offset(base),
-            end: Offset(end),
-            epoch: Epoch(parse(epoch)?),
-            bytes,
-            control: Vec::new(),
-        });
+        batches.push(batch(text)?);
     }
     let mut control = Vec::new();
     for (offset, text) in words.placed("elected")? {
@@ -310,6 +298,28 @@ fn fetch_outcome(words: &mut Words) -> Result<FetchOutcome<Received>, String> {
     }
     let header = words.text("header").map(|text| header(&text)).transpose()?;
     Ok(FetchOutcome::Records(Received { batches, rejected: words.text("rejected"), header }))
+}
+
+/// `9..11@4`, with `:93` for a size in bytes. A final `:other` gives it different content.
+pub(crate) fn batch(text: &str) -> Result<ReceivedBatch, String> {
+    let (text, prefix) = match text.strip_suffix(":other") {
+        Some(text) => (text, "other"),
+        None => (text, "batch"),
+    };
+    let (text, len) = text.split_once(':').map_or((text, None), |(text, len)| (text, Some(len)));
+    let mut bytes = format!("{prefix} {text}").into_bytes();
+    if let Some(len) = len {
+        bytes.resize(parse(len)?, b'x');
+    }
+    let (offsets, epoch) = text.split_once('@').ok_or("batches=FROM..TO@EPOCH,...")?;
+    let (base, end) = range(offsets)?;
+    Ok(ReceivedBatch {
+        base: Offset(base),
+        end: Offset(end),
+        epoch: Epoch(parse(epoch)?),
+        bytes: bytes.into(),
+        control: Vec::new(),
+    })
 }
 
 /// `6..7` is the beginning of the local batch with these offsets, and `6..7:other` is not.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_core::config::{Config, Recovered};
 use quorate_core::contradiction::Contradiction;
-use quorate_core::history::{Committed, Stored};
+use quorate_core::history::Committed;
 use quorate_core::io::{ElectionState, Snapshot};
 use quorate_core::message::{ControlRecord, KRaftVersion};
 use quorate_core::reassignment::Target;
@@ -99,8 +99,6 @@ pub(crate) fn snapshot_control(text: &str) -> Result<Vec<ControlRecord>, String>
 pub(crate) struct Description {
     pub(crate) config: Config,
     pub(crate) recovered: Recovered,
-    pub(crate) loss: Option<Loss>,
-    pub(crate) stored: Stored,
     /// Each write is durable before anything else happens.
     pub(crate) is_disk_instant: bool,
     /// Nothing ticks but where the script says so.
@@ -231,7 +229,7 @@ pub(crate) fn description(words: &mut Words) -> Result<Description, String> {
         Some(other) => return Err(format!("disk={other}: instant or slow")),
     };
     let is_by_hand = words.flag("by-hand");
-    let loss = match words.text("lost").as_deref() {
+    recovered.loss = match words.text("lost").as_deref() {
         None => None,
         Some("records") => Some(Loss::Records),
         Some("election-state") => Some(Loss::ElectionState),
@@ -242,16 +240,17 @@ pub(crate) fn description(words: &mut Words) -> Result<Description, String> {
         }
     };
     let is_exact = words.flag("clean-stop");
-    let committed = words.value("committed")?.map(|at| Committed { offset: Offset(at), is_exact });
+    let offset = Offset(words.value("committed")?.unwrap_or(0));
+    recovered.committed = Committed { offset, is_exact };
     let log_end = OffsetAndEpoch::new(
         recovered.log_end,
         recovered.epochs.last().map_or(Epoch(0), |last| last.0),
     );
-    let contradiction = words.value("contradicted")?.map(|leader| Contradiction {
+    recovered.contradiction = words.value("contradicted")?.map(|leader| Contradiction {
         id: 0xc0ffee,
         leader: NodeId(leader),
         log_end,
     });
-    let stored = Stored { is_retired: words.flag("retired"), committed, contradiction };
-    Ok(Description { config, recovered, loss, stored, is_disk_instant, is_by_hand })
+    recovered.is_retired = words.flag("retired");
+    Ok(Description { config, recovered, is_disk_instant, is_by_hand })
 }

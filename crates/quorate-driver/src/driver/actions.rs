@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::contradiction::Contradiction;
 use quorate_core::io::{CorrelationId, Destination, Input, Output, Snapshot, WriteId};
-use quorate_core::message::{LogRange, Request, Response};
+use quorate_core::message::{FetchRequest, LogRange, Request, Response};
 use quorate_core::transfer::{TransferError, Transferred};
 use quorate_core::{Endpoint, Instant, Offset};
 use quorate_rpc::create_snapshot::SnapshotAnswer;
@@ -67,6 +67,8 @@ pub struct Actions<R: Replies> {
     pub snapshot_jobs: Vec<SnapshotJob>,
     /// Reads for the [`ColdReader`](crate::cold::ColdReader).
     pub reads: Vec<ColdRead<R::Request>>,
+    /// Acknowledgements in streams, each with the id of its open Fetch. Send them before `requests`.
+    pub acknowledgements: Vec<(Destination, CorrelationId, FetchRequest)>,
     /// Requests to peers.
     pub requests: Vec<(Destination, CorrelationId, Request)>,
     /// Responses, with their batches or snapshot chunk.
@@ -106,6 +108,7 @@ impl<R: Replies> Default for Actions<R> {
             scrub: None,
             snapshot_jobs: Vec::new(),
             reads: Vec::new(),
+            acknowledgements: Vec::new(),
             requests: Vec::new(),
             responses: Vec::new(),
             outcomes: Vec::new(),
@@ -130,8 +133,6 @@ pub struct Step {
     pub now: Instant,
     /// The input, or `None` for the replica's start.
     pub input: Option<Input>,
-    /// The part that the input, a Fetch, plays in a stream.
-    pub mark: Option<Mark>,
     /// The output of this step alone.
     pub output: Output,
     /// The writes of the output, encoded.

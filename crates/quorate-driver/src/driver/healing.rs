@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use quorate_core::config::Recovered;
-use quorate_core::io::{Input, WriteId};
+use quorate_core::io::{Input, Reply, WriteId};
 use quorate_core::repair::Loss;
 use quorate_core::{DirectoryId, Instant, Offset, StartError};
 use quorate_storage::fs::FileSystem;
@@ -199,22 +199,27 @@ impl<R: Replies> Driver<R> {
         &mut self,
         now: Instant,
         recovered: Recovered,
-        loss: Option<Loss>,
         reader: LogReader<F>,
     ) -> Result<(), StartError> {
         let committed = recovered.snapshots.last().map_or(Offset::ZERO, |latest| latest.id.offset);
         let log = Log::new(recovered.log_end, self.limits.tail_bytes);
         let new_directory_id = self.new_directory_id();
-        self.replica.restart(recovered, loss, new_directory_id, now, &mut self.output)?;
+        let loss = recovered.loss;
+        let contradiction = recovered.contradiction;
+        let restart = Input::Restart { recovered: Box::new(recovered), new_directory_id };
+        // The writes of this step are for the new log, so they are queued below.
+        if let Reply::RestartFailed(error) = self.replica.step(now, restart, &mut self.output) {
+            return Err(error);
+        }
         (self.log, self.committed, self.durable) = (log, committed, WriteId::default());
-        self.history = HistoryState::new(reader.clone());
-        self.load_last_batch();
+        self.history = HistoryState::new(reader.clone(), contradiction);
         self.is_boundary_on_disk = boundary_check(reader);
         (self.reads_in_flight, self.observers) = (0, Observers::new(self.limits));
         self.notices.push(Notice::Reopened { committed });
         let statistics = std::mem::take(&mut self.health.statistics);
         self.health = HealthState { statistics, ..HealthState::new(self.limits, loss, now) };
         self.finish_step(now, None, 0, 0);
+        self.load_last_batch(now);
         Ok(())
     }
 

@@ -6,7 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::contradiction::Contradiction;
 use quorate_core::history::Committed;
+use quorate_core::io::Input;
 use quorate_core::message::{ControlRecord, FetchSnapshotResponse, SnapshotSlice};
+use quorate_core::voters::VoterSet;
 use quorate_core::{Instant, Offset};
 use quorate_storage::fs::FileSystem;
 use quorate_storage::{LogReader, TailRead};
@@ -25,9 +27,12 @@ pub(super) struct HistoryState {
 }
 
 impl HistoryState {
-    pub(super) fn new<F: FileSystem>(reader: LogReader<F>) -> HistoryState {
+    pub(super) fn new<F: FileSystem>(
+        reader: LogReader<F>,
+        contradiction: Option<Contradiction>,
+    ) -> HistoryState {
         HistoryState {
-            contradiction: reader.contradiction_at_open(),
+            contradiction,
             read_batch: Box::new(move |offset| reader.batch_at(offset)),
             // After a kill, the offset in the file may not be durable yet.
             stored: Offset::ZERO,
@@ -37,23 +42,23 @@ impl HistoryState {
 }
 
 impl<R: Replies> Driver<R> {
-    pub(super) fn load_last_batch(&mut self) {
-        self.replica.load_last_batch(|at| match self.log.tail().read(at, Offset(i64::MAX), 0) {
+    pub(super) fn load_last_batch(&mut self, now: Instant) {
+        let Some(offset) = self.replica.batch_to_compare() else { return };
+        let batch = match self.log.tail().read(offset, Offset(i64::MAX), 0) {
             TailRead::Hot(mut batches) => batches.pop(),
-            _ => (self.history.read_batch)(at),
-        });
+            _ => (self.history.read_batch)(offset),
+        };
+        self.step(now, Input::LastBatch(batch));
     }
 
-    pub(super) fn load_snapshot_voters(&mut self, response: &FetchSnapshotResponse<SnapshotSlice>) {
-        self.replica.load_snapshot_voters(|| {
-            let chunk = response.slice.as_ref()?.bytes.clone();
-            let header = quorate_wire::batch::batches(chunk).next()?.ok()?;
-            let control = quorate_rpc::records::check_batch(header).ok()?.control;
-            control.into_iter().find_map(|(_, record)| match record {
-                ControlRecord::Voters(voters) => Some(voters),
-                _ => None,
-            })
-        });
+    pub(super) fn load_snapshot_voters(
+        &mut self,
+        now: Instant,
+        response: &FetchSnapshotResponse<SnapshotSlice>,
+    ) {
+        if self.replica.needs_snapshot_voters() {
+            self.step(now, Input::SnapshotVoters(voters_in(response)));
+        }
     }
 
     pub(super) fn store_contradiction(&mut self) {
@@ -95,4 +100,15 @@ impl<R: Replies> Driver<R> {
         // While a snapshot is being installed, the disk has the replaced log below its end.
         (offset > self.replica.log_start()).then_some(offset)
     }
+}
+
+/// The voters in the first batch of a snapshot's chunk.
+fn voters_in(response: &FetchSnapshotResponse<SnapshotSlice>) -> Option<VoterSet> {
+    let chunk = response.slice.as_ref()?.bytes.clone();
+    let header = quorate_wire::batch::batches(chunk).next()?.ok()?;
+    let control = quorate_rpc::records::check_batch(header).ok()?.control;
+    control.into_iter().find_map(|(_, record)| match record {
+        ControlRecord::Voters(voters) => Some(voters),
+        _ => None,
+    })
 }

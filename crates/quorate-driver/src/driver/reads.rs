@@ -9,8 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
 use std::time::Duration;
 
-use quorate_core::command::{Command, Reply};
-use quorate_core::io::{CorrelationId, Input};
+use quorate_core::io::{CorrelationId, Input, Reply};
 use quorate_core::message::{ErrorCode, Unreachable};
 use quorate_core::read::{ReadState, ReadTicket, Requester};
 use quorate_core::{Epoch, Instant, Offset};
@@ -265,11 +264,9 @@ impl<R: Replies> Driver<R> {
     }
 
     fn start_round(&mut self, now: Instant, overlaps: bool) -> Option<Proof> {
-        let command = if overlaps { Command::BeginOverlappingRead } else { Command::BeginRead };
-        let Reply::Read(ticket) = self.replica.handle(now, command, &mut self.output) else {
+        let Reply::Read(ticket) = self.step(now, Input::BeginRead { overlaps }) else {
             return None;
         };
-        self.step(now, Input::Tick);
         Some(Proof::Round(ticket))
     }
 
@@ -323,9 +320,7 @@ impl<R: Replies> Driver<R> {
         };
         let error = match *response {
             Ok(ExtensionResponse::ReadIndex(Ok((epoch, index)))) if is_own_leader(epoch, index) => {
-                if self.replica.on_read_index(epoch, index) {
-                    self.step(now, Input::Tick);
-                }
+                self.step(now, Input::ReadIndex { epoch, index });
                 let reads = self.reads.take_confirmed(now, place);
                 return self.confirm_reads(reads, epoch, index);
             }

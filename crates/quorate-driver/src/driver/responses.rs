@@ -41,12 +41,19 @@ impl<R: Replies> Driver<R> {
             self.alarms.attendance.on_fetch(now, fetch);
         }
         let is_catching_up = self.track_fetcher(now, &request);
-        let mark = R::mark(&reply).filter(|mark| self.limits.pipelining || *mark != Mark::Offer);
-        if mark != Some(Mark::Acknowledgement) {
-            let pending = PendingRequest { reply, is_observer, is_catching_up, has_pushed: false };
-            self.requests.insert(id, pending);
-        }
-        self.step_marked(now, Input::Request { id, via, request }, mark);
+        let input = match (request, R::mark(&reply)) {
+            (Request::Fetch(request), Some(Mark::Acknowledgement)) => {
+                self.step(now, Input::Acknowledgement(request));
+                return;
+            }
+            (Request::Fetch(request), Some(Mark::Offer)) if self.limits.pipelining => {
+                Input::OfferStream { id, via, request }
+            }
+            (request, _) => Input::Request { id, via, request },
+        };
+        let pending = PendingRequest { reply, is_observer, is_catching_up, has_pushed: false };
+        self.requests.insert(id, pending);
+        self.step(now, input);
     }
 
     /// Takes back a read that the [`ColdReader`](crate::cold::ColdReader) has finished.
@@ -100,9 +107,6 @@ impl<R: Replies> Driver<R> {
         id: RequestId,
         response: Response<LogRange>,
     ) {
-        if let Some(fetch) = id.open_fetch() {
-            return self.push(now, fetch, response);
-        }
         let Some(PendingRequest { reply, is_observer, is_catching_up, .. }) =
             self.requests.remove(&id)
         else {
@@ -122,7 +126,7 @@ impl<R: Replies> Driver<R> {
 
     /// Sends a push from memory. One that needs the disk becomes the final response, because later
     /// pushes would overtake it. The replica's remaining messages in that stream are dropped.
-    fn push(&mut self, now: Instant, fetch: RequestId, response: Response<LogRange>) {
+    pub(super) fn push(&mut self, now: Instant, fetch: RequestId, response: Response<LogRange>) {
         let Some(pending) = self.requests.get_mut(&fetch) else { return };
         match self.log.fill(response) {
             Filled::Ready(response, records) => {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_core::io::Reply;
 use quorate_core::io::{Input, Snapshot, SnapshotWrite};
 use quorate_core::message::{ReplicaDescription, Request};
 use quorate_core::{Instant, Offset, OffsetAndEpoch};
@@ -157,7 +158,7 @@ impl<R: Replies> Driver<R> {
                 self.end_snapshot(now, Err(NotTaken::Failed(reason)));
             }
             SnapshotEvent::Dropped => self.end_snapshot(now, Err(NotTaken::Overtaken)),
-            SnapshotEvent::Expired(below) => self.delete_unneeded(below),
+            SnapshotEvent::Expired(below) => self.delete_unneeded(now, below),
             SnapshotEvent::CleanFailed(error) => self.on_clean_failed(now, &error),
             SnapshotEvent::Space { free_bytes, reserve_bytes } => {
                 self.snapshots.free_bytes = Some(free_bytes);
@@ -289,9 +290,9 @@ impl<R: Replies> Driver<R> {
     }
 
     /// Deletes the expired snapshots that only an older one, which a fetcher needs, has kept.
-    fn delete_unneeded(&mut self, below: Offset) {
+    fn delete_unneeded(&mut self, now: Instant, below: Offset) {
         for id in self.snapshots.served.unneeded(self.replica.snapshots()) {
-            if id.offset < below && self.replica.forget_snapshot(id) {
+            if id.offset < below && self.step(now, Input::ForgetSnapshot(id)) == Reply::Done {
                 self.actions.snapshot_jobs.push(SnapshotJob::Discard(id));
             }
         }

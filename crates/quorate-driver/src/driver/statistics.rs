@@ -200,7 +200,7 @@ impl<R: Replies> Driver<R> {
             created_snapshot: recorder.created_snapshot.map(|(at, bytes)| (now.since(at), bytes)),
             responding_leader: responding.cloned(),
             ignores_static_voters: self.replica.ignores_static_voters(),
-            is_retired: self.replica.is_retired(now),
+            is_retired: self.replica.is_retired(),
             knows_other_history: self.replica.knows_other_history(),
             rival: self.alarms.rival.clone(),
             is_newcomer: self.replica.is_newcomer(),

@@ -6,6 +6,7 @@
 use std::mem::take;
 use std::time::Duration;
 
+use quorate_core::io::Reply;
 use quorate_core::io::{CorrelationId, Input};
 use quorate_core::message::Unreachable;
 use quorate_core::transfer::{TransferError, Transferred};
@@ -190,14 +191,13 @@ impl<R: Replies> Driver<R> {
         } else if self.is_service_busy() && now < transfer.start_by {
             Stage::Queued { retry_at: Some(transfer.start_by) }
         } else if is_leader {
-            match self.replica.begin_transfer(now, to, timeout) {
-                Ok(()) => {
+            match self.step(now, Input::BeginTransfer { to, timeout }) {
+                Reply::TransferRefused(error) => Stage::Done(Err(error)),
+                _ => {
                     self.warn_of_unfinished_work();
                     tracing::info!(target: TARGET, %to, %epoch, "transferring the leadership");
-                    self.step(now, Input::Tick);
                     Stage::Leading { epoch }
                 }
-                Err(error) => Stage::Done(Err(error)),
             }
         } else if !is_local || timeout.is_zero() {
             Stage::Done(Err(if transfer.is_in_doubt {

@@ -55,9 +55,8 @@ impl Node {
                     return Ok(());
                 }
                 // An anonymous Fetch of the last batch, for comparison, acknowledges nothing.
-                let compares = !fetch.replica.id.is_replica()
-                    && !batches.inherited.is_empty()
-                    && fetch.offset < batches.end(&batches.inherited);
+                let protected = self.replica.protected_end().max(batches.end(&batches.inherited));
+                let compares = !fetch.replica.id.is_replica() && fetch.offset < protected;
                 let durable = (batches.end(&self.disk.log), batches.last_epoch(&self.disk.log));
                 if !compares && durable != (fetch.offset, fetch.last_fetched_epoch) {
                     let (offset, epoch) = durable;
@@ -240,7 +239,7 @@ impl Node {
         self.replica.guards().any(|active| active == guard)
     }
 
-    /// Checks the output of a command that began under a guard. The harm of these campaigns lies
+    /// Checks the output of a step that began under a guard. The harm of these campaigns lies
     /// outside the model. A wrong vote or acknowledgement is found through Raft's invariants.
     pub(super) fn check_guard(&self, guard: Guard, output: &Output) -> Result<(), String> {
         let is_campaign = |event: &Event| matches!(event, Event::Role { role: "prospective", .. });

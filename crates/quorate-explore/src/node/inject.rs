@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_core::command::{Command, Reply};
 use quorate_core::guard::Guard;
-use quorate_core::io::{CorrelationId, Input, Snapshot, StorageTrouble, Timeout};
+use quorate_core::io::{CorrelationId, Input, Reply, Snapshot, StorageTrouble, Timeout};
 use quorate_core::message::{
     CurrentLeader, ErrorCode, FetchOutcome, FetchResponse, Response, Unreachable, VoteResponse,
 };
@@ -62,8 +61,7 @@ impl Node {
         deeds: &mut Vec<Deed>,
     ) -> Result<Node, String> {
         let mut node = self.clone();
-        let tick = Command::Step(Input::Tick);
-        let commands = match injection {
+        let inputs = match injection {
             Injection::Partition(..) | Injection::Heal(..) => vec![],
             Injection::Restart => return self.restart(node.disk, cluster, batches, deeds),
             Injection::Damage(loss) => {
@@ -75,16 +73,16 @@ impl Node {
                 node.log.clone_from(&node.disk.log);
                 (node.committed, node.generation) = (Offset::ZERO, 0);
                 let recovered = node.disk.recovered(cluster.bootstrap.clone(), batches);
-                vec![Command::Restart(Box::new(recovered), node.disk.loss, None)]
+                vec![Input::Restart { recovered: Box::new(recovered), new_directory_id: None }]
             }
             Injection::FailStorage => {
                 node.has_failed = true;
-                vec![Command::Step(Input::Storage(StorageTrouble::Failed))]
+                vec![Input::Storage(StorageTrouble::Failed)]
             }
             Injection::Reject => {
                 let (id, _) = *self.asked.values().next().expect("a request is in flight");
                 let response = Err(Unreachable::TopLevel(ErrorCode::INVALID_VOTER_KEY));
-                vec![Command::Step(Input::Response { id, response })]
+                vec![Input::Response { id, response }]
             }
             Injection::Contradict => {
                 let id = self.fetch_in_flight().expect("a Fetch is in flight");
@@ -95,7 +93,7 @@ impl Node {
                     log_start: None,
                     outcome: FetchOutcome::Diverging(OffsetAndEpoch::default()),
                 });
-                vec![Command::Step(Input::Response { id, response: Ok(response) })]
+                vec![Input::Response { id, response: Ok(response) }]
             }
             Injection::DenyIdentity => {
                 let id = self.request_to_leader().expect("the probe is in flight");
@@ -104,28 +102,28 @@ impl Node {
                     current: self.current_leader(),
                     granted: false,
                 });
-                vec![Command::Step(Input::Response { id, response: Ok(response) })]
+                vec![Input::Response { id, response: Ok(response) }]
             }
-            Injection::BeginRead => vec![Command::BeginRead, tick],
-            Injection::BeginOverlappingRead => vec![Command::BeginOverlappingRead, tick],
+            Injection::BeginRead => vec![Input::BeginRead { overlaps: false }],
+            Injection::BeginOverlappingRead => vec![Input::BeginRead { overlaps: true }],
             Injection::ReadIndex => {
-                vec![Command::ReadIndex { epoch: read.epoch, index: read.offset }, tick]
+                vec![Input::ReadIndex { epoch: read.epoch, index: read.offset }]
             }
             Injection::HostSilent | Injection::HostResponds => {
                 let is_silent = injection == Injection::HostSilent;
-                vec![Command::LeaderHost { epoch: self.epoch, is_silent }, tick]
+                vec![Input::LeaderHost { epoch: self.epoch, is_silent }]
             }
             Injection::TransferTo(to) => {
-                vec![Command::BeginTransfer { to: id(to.into()), timeout: TRANSFER_TIMEOUT }, tick]
+                vec![Input::BeginTransfer { to: id(to.into()), timeout: TRANSFER_TIMEOUT }]
             }
             Injection::TransferTimeout => {
                 node.now = self.deadline.expect("the transfer has a deadline").0;
-                vec![tick]
+                vec![Input::Tick]
             }
             Injection::FetchProgress => {
                 vec![
-                    Command::FetchProgress(self.fetch_in_flight().expect("a Fetch is in flight")),
-                    tick,
+                    Input::FetchProgress(self.fetch_in_flight().expect("a Fetch is in flight")),
+                    Input::Tick,
                 ]
             }
             Injection::ForgetSnapshots => {
@@ -133,8 +131,8 @@ impl Node {
                 vec![]
             }
         };
-        for command in commands {
-            match node.handle(command, cluster, batches, deeds)? {
+        for input in inputs {
+            match node.step(input, cluster, batches, deeds)? {
                 Reply::Read(ticket) => node.read = Some(Read::Pending(ticket, read.offset)),
                 Reply::Done => {}
                 Reply::Declined
@@ -189,7 +187,7 @@ impl Node {
             self.step(Input::SnapshotFrozen { snapshot }, cluster, batches, deeds)?;
         }
         for snapshot in &all {
-            self.handle(Command::ForgetSnapshot(snapshot.id), cluster, batches, deeds)?;
+            self.step(Input::ForgetSnapshot(snapshot.id), cluster, batches, deeds)?;
         }
         match self.replica.snapshots() {
             kept if kept == [all[0], all[all.len() - 1]] => Ok(()),

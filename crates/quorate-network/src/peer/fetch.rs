@@ -60,13 +60,12 @@ impl Peer {
     /// Encodes the latest acknowledgement, if it belongs to this Fetch.
     fn acknowledgement(&mut self, link: &Link, exchange: Exchange<'_>) -> Option<Vec<Bytes>> {
         let latest = self.acknowledgements.borrow_and_update().clone();
-        let (_, mut request) = latest.filter(|(id, _)| *id == exchange.outgoing.id)?;
-        let Request::Fetch(fetch) = &mut request else { return None };
+        let (_, mut fetch) = latest.filter(|(id, _)| *id == exchange.outgoing.id)?;
         // This ends the stream, so that the SASL session can be renewed.
         if link.connection.must_renew() {
             fetch.max_wait_ms = 0;
         }
-        let mut frame = self.encode(&request, exchange)?;
+        let mut frame = self.encode(&Request::Fetch(fetch), exchange)?;
         mark_request(&mut frame, Mark::Acknowledgement);
         Some(frame)
     }

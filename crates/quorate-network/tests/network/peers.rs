@@ -57,7 +57,7 @@ impl Sender {
     async fn answer(&mut self) -> (CorrelationId, Answer) {
         match self.event().await {
             PeerEvent::Response { id, response, .. } => (id, response),
-            PeerEvent::Closed { .. } => panic!("closed"),
+            other => panic!("{other:?}"),
         }
     }
 
@@ -542,6 +542,7 @@ async fn however_a_peer_behaves_each_request_ends_once() {
         let answer = loop {
             match sender.event().await {
                 PeerEvent::Closed { .. } => {}
+                PeerEvent::Push { .. } => panic!("a Vote has no stream"),
                 PeerEvent::Response { id, response, .. } => {
                     assert_eq!(id, asked, "an answer to an earlier request");
                     break response;

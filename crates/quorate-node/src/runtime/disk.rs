@@ -177,9 +177,8 @@ impl<F: FileSystem> Disk<F> {
         for note in directory.notes() {
             tracing::warn!(target: "quorate_node::disk", "{note}");
         }
-        let loss = directory.loss();
         let (recovered, store) = directory.into_parts();
-        let restarted = driver.on_reopened(self.clock.now(), recovered, loss, store.reader());
+        let restarted = driver.on_reopened(self.clock.now(), recovered, store.reader());
         restarted.map_err(|error| self.failure(error))?;
         let _ = self.logs.send(store.reader());
         self.start(store).map_err(|error| self.failure(error))

@@ -230,6 +230,7 @@ impl DriverThread {
             PeerEvent::Response { id, to, response } => {
                 self.driver.on_response(self.clock.now(), to, id, response);
             }
+            PeerEvent::Push { id, response } => self.driver.on_push(self.clock.now(), id, response),
             PeerEvent::Closed { to } => {
                 tracing::debug!(target: "quorate_node::driver", peer = %to, "the peer closed its connection")
             }
@@ -410,9 +411,12 @@ impl DriverThread {
         let reports_damage = describes
             && (self.was_damaged_at_start || self.driver.storage_health().damage_found > 0);
         let free_bytes = if describes { self.driver.storage_health().free_bytes } else { None };
+        for (to, id, request) in self.driver.actions().acknowledgements.drain(..) {
+            self.peers.acknowledge(to.id, id, request);
+        }
         let mut requests = std::mem::take(&mut self.driver.actions().requests);
         for (to, id, request) in requests.drain(..) {
-            self.peers.send(&to, id, request, self.driver.uses_stream(to.id, id));
+            self.peers.send(&to, id, request, self.driver.offers_stream(to.id));
         }
         let actions = self.driver.actions();
         actions.requests = requests;

@@ -41,7 +41,7 @@ async fn fetch_from_a_leader(pipelining: bool) {
     cluster.stop(2).await;
     let end = cluster.describe(1).await.log_end;
     let leader = Destination { id: NodeId(1), endpoint: cluster.endpoint(1) };
-    let mut send = |id, records, max_wait_ms| {
+    let mut send = |(id, in_stream), records, max_wait_ms| {
         let fetch = FetchRequest {
             replica: ReplicaKey::new(NodeId(3), None),
             epoch: end.epoch,
@@ -53,17 +53,25 @@ async fn fetch_from_a_leader(pipelining: bool) {
             endpoints: Endpoints::new(),
             header_only: false,
         };
-        peers.send(&leader, id, Request::Fetch(fetch), true);
+        if in_stream {
+            peers.acknowledge(leader.id, id, fetch);
+        } else {
+            peers.send(&leader, id, Request::Fetch(fetch), true);
+        }
     };
     let mut receive = async || match events.recv().await.unwrap() {
         PeerEvent::Response {
             id,
             response: Ok(Response::Fetch(FetchResponse { outcome: FetchOutcome::Records(it), .. })),
             ..
-        } => (id, it.batches.len()),
+        } => ((id, false), it.batches.len()),
+        PeerEvent::Push {
+            id,
+            response: FetchResponse { outcome: FetchOutcome::Records(received), .. },
+        } => ((id, true), received.batches.len()),
         other => panic!("{other:?}"),
     };
-    let (fetch, push) = (CorrelationId(1), CorrelationId(1).in_stream());
+    let (fetch, push) = ((CorrelationId(1), false), (CorrelationId(1), true));
     send(fetch, 0, 30_000);
     if !pipelining {
         return assert_eq!(receive().await, (fetch, 0));
@@ -80,8 +88,8 @@ async fn fetch_from_a_leader(pipelining: bool) {
     for outcome in outcomes {
         assert!(matches!(outcome.await, Outcome::Committed { .. }));
     }
-    send(CorrelationId(2), 3, 0);
-    assert_eq!(receive().await, (CorrelationId(2), 0));
+    send((CorrelationId(2), false), 3, 0);
+    assert_eq!(receive().await, ((CorrelationId(2), false), 0));
 }
 
 #[test]

@@ -25,6 +25,7 @@ const MAX_IDLE: usize = 20;
 impl Checker for BusyLoop {
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         if let Seen::Stepped { node, step } = seen
+            && !step.input.as_ref().is_some_and(Input::is_passive)
             && let Some((at, why)) = step.output.deadline
         {
             // Only a tick seals a lingering batch.

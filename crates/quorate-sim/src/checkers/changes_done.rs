@@ -1,14 +1,13 @@
 //! Whoever asks for a change and hears that it is done can rely on it: it is committed, or in the leader's log if that is all
 //! that was asked for (KIP-853, KIP-1186).
 
-use quorate_core::io::Message;
 use quorate_core::message::{Changed, Request, Response};
 
 use super::ensure;
-use crate::facts::{Facts, Seen};
+use crate::facts::{Facts, Rpc, Seen};
 
 pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
-    let Seen::Sent { node, message: Message::Response { response, .. }, asked: Some(asked) } = seen
+    let Seen::Sent { node, message: Rpc::Response { response, .. }, asked: Some(asked), .. } = seen
     else {
         return Ok(());
     };

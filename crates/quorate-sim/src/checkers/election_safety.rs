@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::io::Message;
 use quorate_core::message::{CurrentLeader, Request, Response};
 use quorate_core::{Epoch, NodeId};
 use quorate_storage::StoreWrite;
 
 use super::{Checker, ensure};
-use crate::facts::{Facts, Seen};
+use crate::facts::{Facts, Rpc, Seen};
 
 #[derive(Default)]
 pub(crate) struct ElectionSafety {
@@ -51,15 +50,15 @@ impl ElectionSafety {
     }
 }
 
-fn named(message: &Message) -> (Epoch, Option<NodeId>) {
+fn named(message: &Rpc) -> (Epoch, Option<NodeId>) {
     let told = |current: &CurrentLeader| (current.epoch, current.leader);
     match message {
-        Message::Request { request, .. } => match request {
+        Rpc::Request { request, .. } => match request {
             Request::BeginQuorumEpoch(request) => (request.epoch, Some(request.leader)),
             Request::EndQuorumEpoch(request) => (request.epoch, Some(request.leader)),
             _ => (Epoch(0), None),
         },
-        Message::Response { response, .. } => match response {
+        Rpc::Response { response, .. } => match response {
             Response::Vote(response) => told(&response.current),
             Response::Fetch(response) => told(&response.current),
             Response::FetchSnapshot(response) => told(&response.current),

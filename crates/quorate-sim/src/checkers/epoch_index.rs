@@ -4,12 +4,11 @@
 use std::collections::BTreeMap;
 
 use quorate_core::Offset;
-use quorate_core::io::{Input, Message, RequestId};
+use quorate_core::io::{Input, RequestId};
 use quorate_core::message::{FetchOutcome, Request, Response};
-use quorate_rpc::stream::Mark;
 
 use super::{Checker, ensure};
-use crate::facts::{Facts, Seen};
+use crate::facts::{Facts, Rpc, Seen};
 
 #[derive(Default)]
 pub(crate) struct EpochIndex {
@@ -23,17 +22,19 @@ impl Checker for EpochIndex {
         match *seen {
             Seen::Started { node, .. } => self.starts.retain(|(at, _), _| *at != node),
             Seen::Stepped { node, step } => {
-                if let Some(Input::Request { id, request: Request::Fetch(_), .. }) = &step.input
-                    && step.mark != Some(Mark::Acknowledgement)
+                if let Some(
+                    Input::Request { id, request: Request::Fetch(_), .. }
+                    | Input::OfferStream { id, .. },
+                ) = &step.input
                 {
                     self.starts.insert((node, *id), facts.nodes[node].view.start);
                 }
             }
-            Seen::Sent { node, message: Message::Response { id, .. }, .. } => {
-                start_at_arrival = match id.open_fetch() {
-                    Some(fetch) => self.starts.get(&(node, fetch)).copied(),
-                    None => self.starts.remove(&(node, *id)),
-                };
+            Seen::Sent { node, message: Rpc::Response { id, .. }, in_stream, .. } => {
+                start_at_arrival = self.starts.get(&(node, *id)).copied();
+                if !in_stream {
+                    self.starts.remove(&(node, *id));
+                }
             }
             _ => {}
         }
@@ -60,8 +61,9 @@ fn check(facts: &Facts, seen: &Seen<'_>, start_at_arrival: Option<Offset>) -> Re
         }
         Seen::Sent {
             node,
-            message: Message::Response { response: Response::Fetch(answer), .. },
+            message: Rpc::Response { response: Response::Fetch(answer), .. },
             asked: Some(Request::Fetch(asked)),
+            ..
         } => {
             let node = &facts.nodes[*node];
             let FetchOutcome::Diverging(end) = answer.outcome else { return Ok(()) };

@@ -1,14 +1,13 @@
 //! A Fetch acknowledges all below its offset: it leaves only when that is on stable media.
 
-use quorate_core::io::Message;
 use quorate_core::message::Request;
 
 use super::ensure;
-use crate::facts::{Facts, Seen};
+use crate::facts::{Facts, Rpc, Seen};
 
 pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
-    let Seen::Sent { node, message, .. } = seen else { return Ok(()) };
-    let Message::Request { request: Request::Fetch(fetch), id, .. } = message else {
+    let Seen::Sent { node, message, in_stream, .. } = seen else { return Ok(()) };
+    let Rpc::Request { request: Request::Fetch(fetch), .. } = message else {
         return Ok(());
     };
     if !fetch.replica.id.is_replica() {
@@ -21,7 +20,7 @@ pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
     // A Fetch must start at the durable end of the log. In a stream, the disk may have moved on.
     let is_below = || {
         let last = node.durable.log[..node.durable.count_below(fetch.offset)].last();
-        id.open_fetch().is_some() && last.is_some_and(|batch| (batch.end, batch.epoch) == asked)
+        *in_stream && last.is_some_and(|batch| (batch.end, batch.epoch) == asked)
     };
     ensure(asked == durable || is_below(), || {
         format!(

@@ -3,13 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::io::Message;
 use quorate_core::message::{FetchOutcome, Response};
 use quorate_core::{Epoch, Offset};
 use quorate_storage::StoreWrite;
 
 use super::{Checker, ensure};
-use crate::facts::{Entry, Facts, NodeFacts, Seen};
+use crate::facts::{Entry, Facts, NodeFacts, Rpc, Seen};
 
 #[derive(Default)]
 pub(crate) struct LogMatching {
@@ -49,7 +48,7 @@ impl Checker for LogMatching {
             }
             Seen::Sent {
                 node,
-                message: Message::Response { response: Response::Fetch(answer), .. },
+                message: Rpc::Response { response: Response::Fetch(answer), .. },
                 ..
             } => {
                 let FetchOutcome::Records(range) = answer.outcome else { return Ok(()) };

@@ -62,8 +62,12 @@ impl Checker for Observers {
                 Ok(())
             }
             Seen::Stepped { node, step } => {
-                if let Some(Input::Request { request, .. }) = &step.input {
-                    self.on_request(node, request);
+                match &step.input {
+                    Some(Input::Request { request, .. }) => self.on_request(node, request),
+                    Some(Input::OfferStream { request, .. } | Input::Acknowledgement(request)) => {
+                        self.on_request(node, &Request::Fetch(request.clone()));
+                    }
+                    _ => {}
                 }
                 Ok(())
             }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::io::{CorrelationId, Event, Message};
+use quorate_core::io::{CorrelationId, Event};
 use quorate_core::message::Request;
 use quorate_core::repair::PROBE_OFFSET;
 
 use super::{Checker, ensure};
 use crate::clock::Micros;
-use crate::facts::{Facts, Seen};
+use crate::facts::{Facts, Rpc, Seen};
 
 #[derive(Default)]
 pub(crate) struct OneFetch {
@@ -18,7 +18,7 @@ pub(crate) struct OneFetch {
 impl Checker for OneFetch {
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
-            Seen::Sent { node, message: Message::Request { id, request, .. }, .. } => {
+            Seen::Sent { node, message: Rpc::Request { id, request, .. }, in_stream, .. } => {
                 let (Request::Fetch(_) | Request::FetchSnapshot(_)) = request else {
                     return Ok(());
                 };
@@ -26,8 +26,8 @@ impl Checker for OneFetch {
                     // A probe brings no records.
                     return Ok(());
                 }
-                if let Some(fetch) = id.open_fetch() {
-                    let is_open = self.under_way.get(node).is_some_and(|(open, _)| *open == fetch);
+                if *in_stream {
+                    let is_open = self.under_way.get(node).is_some_and(|(open, _)| open == id);
                     return ensure(is_open, || {
                         format!("n{} acknowledges outside a stream", node + 1)
                     });

@@ -2,14 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::io::Message;
 use quorate_core::message::{Request, Response};
 use quorate_core::repair::Loss;
 use quorate_core::{DirectoryId, Epoch, ReplicaKey};
 use quorate_storage::StoreWrite;
 
 use super::{Checker, ensure};
-use crate::facts::{Facts, Seen};
+use crate::facts::{Facts, Rpc, Seen};
 
 #[derive(Default)]
 pub(crate) struct OneVote {
@@ -52,8 +51,9 @@ impl Checker for OneVote {
             }
             Seen::Sent {
                 node,
-                message: Message::Response { response: Response::Vote(vote), .. },
+                message: Rpc::Response { response: Response::Vote(vote), .. },
                 asked: Some(Request::Vote(asked)),
+                ..
             } if vote.granted && !asked.pre_vote => {
                 let key = facts.nodes[*node].key;
                 ensure(!self.led.contains(&(key.directory, asked.epoch)), || {

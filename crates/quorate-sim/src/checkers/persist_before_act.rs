@@ -1,22 +1,21 @@
 //! What leaves tells of an epoch, a vote or a leader only once it is durable here.
 
 use quorate_core::Epoch;
-use quorate_core::io::Message;
 use quorate_core::message::{Request, Response, VoteRequest};
 use quorate_core::retired::RECOVERY_OFFSET_MARGIN;
 
 use super::ensure;
-use crate::facts::{Facts, Seen};
+use crate::facts::{Facts, Rpc, Seen};
 
 pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
-    let Seen::Sent { node, message, asked } = seen else { return Ok(()) };
+    let Seen::Sent { node, message, asked, .. } = seen else { return Ok(()) };
     let node = &facts.nodes[*node];
     let id = node.id;
     let epoch = node.durable.election_epoch();
     let leader = node.durable.election.as_ref().and_then(|state| state.leader);
     let voted = node.durable.election.as_ref().and_then(|state| state.voted);
     let told = match message {
-        Message::Request { request, .. } => match request {
+        Rpc::Request { request, .. } => match request {
             Request::Vote(vote) if !vote.pre_vote => {
                 let is_own = voted.is_some_and(|voted| voted.id == id);
                 ensure(vote.epoch != epoch || is_own, || {
@@ -43,7 +42,7 @@ pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
             Request::FetchSnapshot(fetch) => fetch.epoch,
             _ => epoch,
         },
-        Message::Response { response, .. } => match response {
+        Rpc::Response { response, .. } => match response {
             Response::Vote(vote) => {
                 if let Some(Request::Vote(asked)) = asked
                     && vote.granted
@@ -78,7 +77,7 @@ pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         },
     };
     // A response can date from an earlier epoch, but a request cannot.
-    let is_response = matches!(message, Message::Response { .. });
+    let is_response = matches!(message, Rpc::Response { .. });
     ensure(told == epoch || is_response && told < epoch, || {
         format!("n{id} tells of epoch {told}, durable is {epoch}")
     })

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::io::{Event, Message};
+use quorate_core::io::Event;
 use quorate_core::message::{Request, Response};
 use quorate_core::repair::Loss;
 use quorate_core::{Epoch, ReplicaKey};
 
 use super::{Checker, ensure};
-use crate::facts::{Entry, Facts, NodeFacts, Seen};
+use crate::facts::{Entry, Facts, NodeFacts, Rpc, Seen};
 
 #[derive(Default)]
 pub(crate) struct Repair {
@@ -34,7 +34,7 @@ impl Checker for Repair {
                     format!("n{} is {role} under repair", node + 1)
                 })
             }
-            Seen::Sent { node, message, asked } if facts.nodes[*node].loss.is_some() => {
+            Seen::Sent { node, message, asked, .. } if facts.nodes[*node].loss.is_some() => {
                 check_message(&facts.nodes[*node], message, *asked)
             }
             Seen::Repaired { node } => {
@@ -56,13 +56,9 @@ impl Checker for Repair {
     }
 }
 
-fn check_message(
-    node: &NodeFacts,
-    message: &Message,
-    asked: Option<&Request>,
-) -> Result<(), String> {
+fn check_message(node: &NodeFacts, message: &Rpc, asked: Option<&Request>) -> Result<(), String> {
     match message {
-        Message::Response { response: Response::Vote(vote), .. } => {
+        Rpc::Response { response: Response::Vote(vote), .. } => {
             // This is how an empty voter tells another that it has no records.
             let is_report = node.loss == Some(Loss::Unknown)
                 && matches!(asked, Some(Request::Vote(it)) if it.pre_vote && it.log_end.offset.0 == 0);
@@ -70,7 +66,7 @@ fn check_message(
                 format!("n{} grants a vote under repair", node.id)
             })
         }
-        Message::Request { request: Request::Fetch(fetch), .. } if fetch.replica.id == node.id => {
+        Rpc::Request { request: Request::Fetch(fetch), .. } if fetch.replica.id == node.id => {
             ensure(node.promised.iter().all(|old| old.election_epoch() <= fetch.epoch), || {
                 format!("n{} acknowledges in epoch {}, which it had left", node.id, fetch.epoch)
             })

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quorate_core::io::{Input, Message};
+use quorate_core::io::Input;
 use quorate_core::message::Response;
 use quorate_core::{Instant, OffsetAndEpoch};
 
 use super::{Checker, ensure};
-use crate::facts::{Facts, Seen};
+use crate::facts::{Facts, Rpc, Seen};
 
 #[derive(Default)]
 pub(crate) struct Retention(BTreeMap<usize, Directory>);
@@ -40,7 +40,7 @@ impl Checker for Retention {
                     self.0.entry(*node).or_default().frozen = Some((snapshot.id, step.now));
                 }
             }
-            Seen::Sent { node, message: Message::Response { response, .. }, .. } => {
+            Seen::Sent { node, message: Rpc::Response { response, .. }, .. } => {
                 if let Response::FetchSnapshot(response) = response
                     && let Some(chunk) = response.slice.filter(|chunk| chunk.len > 0)
                 {

@@ -1,13 +1,12 @@
 //! Two histories stay apart. No node changes its log for a leader of the other history. A
 //! recovered node rejects every request of a retired voter, and never takes one for its leader.
 
-use quorate_core::io::Message;
 use quorate_core::message::{Request, Response};
 use quorate_core::retired::RECOVERY_OFFSET_MARGIN;
 use quorate_storage::StoreWrite;
 
 use super::ensure;
-use crate::facts::{Facts, Seen};
+use crate::facts::{Facts, Rpc, Seen};
 
 pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
     let is_recovered = || facts.committed_end().0 >= RECOVERY_OFFSET_MARGIN;
@@ -23,9 +22,9 @@ pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         Seen::Submitted { node, write: StoreWrite::ElectionState(state), .. } if is_recovered() => {
             (node, state.leader, "follows")
         }
-        Seen::Sent { node, message: Message::Response { response, .. }, asked: Some(request) }
-            if is_recovered() && !matches!(response, Response::TopLevel(_)) =>
-        {
+        Seen::Sent {
+            node, message: Rpc::Response { response, .. }, asked: Some(request), ..
+        } if is_recovered() && !matches!(response, Response::TopLevel(_)) => {
             let sender = match request {
                 // A delayed request can date from an empty log, which has no history.
                 Request::Vote(vote) if vote.log_end.offset.0 > 0 => vote.replica.id,

@@ -3,13 +3,12 @@
 //! the log below it says (25).
 
 use quorate_core::config::Recovered;
-use quorate_core::io::Message;
 use quorate_core::message::{ControlRecord, FetchOutcome, KRaftVersion, Response};
 use quorate_core::{Offset, OffsetAndEpoch};
 use quorate_storage::StoreWrite;
 
 use super::ensure;
-use crate::facts::{Facts, Image, NodeFacts, Seen};
+use crate::facts::{Facts, Image, NodeFacts, Rpc, Seen};
 
 pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
     match seen {
@@ -23,7 +22,7 @@ pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         }
         Seen::Sent {
             node,
-            message: Message::Response { response: Response::Fetch(answer), .. },
+            message: Rpc::Response { response: Response::Fetch(answer), .. },
             ..
         } => match answer.outcome {
             FetchOutcome::Snapshot(id) => is_committed(facts, &facts.nodes[*node], id),

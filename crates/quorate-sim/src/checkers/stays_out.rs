@@ -4,11 +4,10 @@
 use std::collections::BTreeSet;
 
 use quorate_core::ids::ReplicaKey;
-use quorate_core::io::Message;
 use quorate_core::message::Request;
 
 use super::{Checker, ensure};
-use crate::facts::{Facts, Seen};
+use crate::facts::{Facts, Rpc, Seen};
 
 #[derive(Default)]
 pub(crate) struct StaysOut {
@@ -36,7 +35,7 @@ impl Checker for StaysOut {
             Seen::Sent {
                 node,
                 message:
-                    Message::Request { request: Request::AddVoter(_) | Request::RemoveVoter(_), .. },
+                    Rpc::Request { request: Request::AddVoter(_) | Request::RemoveVoter(_), .. },
                 ..
             } => {
                 let node = &facts.nodes[*node];

@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::io::{Content, Input, Message, RequestId, Write};
+use quorate_core::io::{Content, Input, RequestId, Write};
 use quorate_core::message::{Changed, Request, Response};
 use quorate_core::voters::VoterSet;
 use quorate_core::{NodeId, Offset};
 use quorate_storage::{EncodedBatch, StoreWrite};
 
 use super::{Checker, ensure};
-use crate::facts::{Facts, Image, NodeFacts, Seen, voters_in};
+use crate::facts::{Facts, Image, NodeFacts, Rpc, Seen, voters_in};
 
 type Ids = BTreeSet<NodeId>;
 
@@ -46,7 +46,7 @@ impl Checker for Targets {
             {
                 return self.check_batch(node, &facts.nodes[node], batch);
             }
-            Seen::Sent { node, message: Message::Response { id, response, .. }, .. } => {
+            Seen::Sent { node, message: Rpc::Response { id, response, .. }, .. } => {
                 if let Some(target) = self.requests.remove(&(node, *id))
                     && matches!(response, Response::AlterQuorum(it) if *it == Changed::DONE)
                 {

@@ -12,6 +12,7 @@ use quorate_driver::cold::ColdRead;
 use quorate_driver::driver::StopReason;
 use quorate_rpc::ApiKey;
 use quorate_rpc::server::{Decoded, decode_request};
+use quorate_rpc::stream::Mark;
 use quorate_rpc::stream::mark_of;
 
 use super::apply::observe_applier;
@@ -134,18 +135,25 @@ impl<W: Workload> World<'_, W> {
         let driver = &mut process.driver;
         match inbound {
             Inbound::Request { frame, from } => self.pass_request(node, process, frame, from),
+            Inbound::Push { id, response } => {
+                let was_open = driver.replica().awaits(id);
+                self.counters.hit_extra(if was_open {
+                    Extra::Pushed
+                } else {
+                    Extra::PushAbandoned
+                });
+                driver.on_push(now, id, response);
+                if was_open && !driver.replica().awaits(id) {
+                    self.observe(&Seen::Ended { node, id });
+                }
+            }
             Inbound::Answer { from, id, response } => {
                 self.observe(&Seen::Ended { node, id });
                 let is_valid = response.is_ok();
-                let open = id.open_fetch().filter(|fetch| driver.replica().awaits(*fetch));
-                if id.open_fetch().is_some() {
-                    self.counters.hit_extra(open.map_or(Extra::PushAbandoned, |_| Extra::Pushed));
-                }
                 driver.on_response(now, node_id(from), id, response);
-                if let Some(id) = open.filter(|fetch| !driver.replica().awaits(*fetch)) {
-                    self.observe(&Seen::Ended { node, id });
-                }
-                let input = driver.actions().steps.first().and_then(|step| step.input.as_ref());
+                let mut inputs =
+                    driver.actions().steps.iter().filter_map(|step| step.input.as_ref());
+                let input = inputs.find(|input| !input.is_passive());
                 if is_valid
                     && matches!(input, Some(Input::Response { response: Err(_), .. }))
                     && driver.storage_health().damage.is_none()
@@ -271,12 +279,16 @@ impl<W: Workload> World<'_, W> {
         process.waiting.extend(writes.filter(|_| !process.store_failed));
         self.begin_commit(node, process);
         self.dispatch_offset(node, process);
+        for (to, id, request) in take(&mut process.driver.actions().acknowledgements) {
+            self.ask(node, &to, id, &Request::Fetch(request), Some(Mark::Acknowledgement));
+        }
         for (to, id, request) in take(&mut process.driver.actions().requests) {
             if self.is_blind_fetch(node, process, &to, &request) {
                 self.counters.hit_extra(Extra::Incomparable);
                 continue;
             }
-            self.ask(node, &to, id, &request, process.driver.uses_stream(to.id, id));
+            let mark = process.driver.offers_stream(to.id).then_some(Mark::Offer);
+            self.ask(node, &to, id, &request, mark);
         }
         self.dispatch_responses(node, process);
         for (proposal, outcome) in process.driver.actions().outcomes.drain(..) {

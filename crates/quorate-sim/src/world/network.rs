@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
 use quorate_core::io::{CorrelationId, Destination};
+use quorate_core::message::Received;
 use quorate_core::message::{LogRange, Request, Response, Unreachable};
 use quorate_rpc::client::{Origin, decode_response, encode_request};
 use quorate_rpc::server::{ServerContext, encode_response};
@@ -123,7 +124,7 @@ impl<W: Workload> World<'_, W> {
         destination: &Destination,
         id: CorrelationId,
         request: &Request,
-        uses_stream: bool,
+        mark: Option<Mark>,
     ) {
         let to = index_of(&destination.endpoint);
         let boot = self.machines[node].boot;
@@ -131,25 +132,24 @@ impl<W: Workload> World<'_, W> {
         let ours = *api.versions().end();
         let highest = |index: usize| self.machines[index].generation.highest(api.code(), ours);
         let version = highest(node).min(highest(to));
-        let asker = Asker { node, boot, id, api, version };
+        // No flight has the id 0, so the loss of an acknowledgement fails no request.
+        let flight = if mark == Some(Mark::Acknowledgement) { CorrelationId(0) } else { id };
+        let asker = Asker { node, boot, id: flight, api, version };
         let mut random = self.draw_message(node, to);
         let connection = self.links.of(node, to).connection;
-        if id.open_fetch().is_none() {
+        if mark != Some(Mark::Acknowledgement) {
             self.flights.insert((node, boot, id), Flight { to, connection, last_push: 0 });
         }
         let origin = Origin { client_id: "raft-client", cluster_id: CLUSTER };
-        let correlation = i32::try_from(id.0).unwrap_or(0);
+        let correlation = i32::try_from(flight.0).unwrap_or(0);
         let Ok(mut slices) = encode_request(request, version, correlation, &origin) else {
             let frame = Err(Unreachable::UnsupportedVersion);
             return self.after(20, Happening::Answer { to: asker, from: to, frame });
         };
         if version < ours {
             self.count(Count::OldVersion);
-        } else if uses_stream && api == ApiKey::Fetch {
-            mark_request(
-                &mut slices,
-                id.open_fetch().map_or(Mark::Offer, |_| Mark::Acknowledgement),
-            );
+        } else if let (Some(mark), ApiKey::Fetch) = (mark, api) {
+            mark_request(&mut slices, mark);
         }
         let frame = joined(&slices);
         if matches!(request, Request::Fetch(_)) {
@@ -263,9 +263,7 @@ impl<W: Workload> World<'_, W> {
         if reply.is_push {
             mark_push(&mut slices);
         }
-        let id = quorate_core::io::RequestId(0);
-        let response = response.clone();
-        let text = || trace::message(&quorate_core::io::Message::Response { id, response });
+        let text = || trace::sent_response(response);
         self.send_answer(node, to, joined(&slices), text);
     }
 
@@ -324,12 +322,10 @@ impl<W: Workload> World<'_, W> {
         if is_bytes && flight.connection < self.links.of(to.node, from).connection {
             return;
         }
-        let id = if to.api == ApiKey::Fetch && frame.as_ref().is_ok_and(is_push) {
-            to.id.in_stream()
-        } else {
+        let stays_open = to.api == ApiKey::Fetch && frame.as_ref().is_ok_and(is_push);
+        if !stays_open {
             self.flights.remove(&(to.node, to.boot, to.id));
-            to.id
-        };
+        }
         let wall = self.machines[to.node].clock.wall_ms(self.now);
         let response = match frame {
             Ok(frame) => {
@@ -342,14 +338,18 @@ impl<W: Workload> World<'_, W> {
             return self.fail("codec", format!("an answer to {:?} does not decode", to.api));
         }
         self.trace.tell(self.now, to.node, || What::Hears { from, text: trace::answer(&response) });
+        let inbound = |response: Result<Response<Received>, Unreachable>| match response {
+            Ok(Response::Fetch(response)) if stays_open => Inbound::Push { id: to.id, response },
+            response => Inbound::Answer { from, id: to.id, response },
+        };
         let mut random = self.draw(Draw::Fault, to.node, self.events);
         if self.quiet.is_none() && random.per_mille(self.plan.network.doubled) {
             self.counters.hit_extra(Extra::ResponseDoubled);
-            let inbound = Box::new(Inbound::Answer { from, id, response: response.clone() });
+            let inbound = Box::new(inbound(response.clone()));
             let wait = random.below(self.plan.network.late_by);
             self.after(wait, Happening::Deliver { node: to.node, boot: to.boot, inbound });
         }
-        self.receive(to.node, Inbound::Answer { from, id, response });
+        self.receive(to.node, inbound(response));
     }
 }
 

@@ -332,8 +332,8 @@ impl<W: Workload> World<'_, W> {
         }
         let is_unaware = |node: &usize| {
             self.machines[*node].process.as_ref().is_none_or(|process| {
-                let (replica, now) = (process.driver.replica(), self.local(*node, process));
-                !replica.is_retired(now) || replica.leading_epoch().is_some()
+                let replica = process.driver.replica();
+                !replica.is_retired() || replica.leading_epoch().is_some()
             })
         };
         let mut retired =

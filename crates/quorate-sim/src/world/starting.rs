@@ -3,7 +3,6 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use quorate_core::history::Stored;
 use quorate_core::io::{ElectionState, WriteId};
 use quorate_core::message::{ControlRecord, KRaftVersion};
 use quorate_core::repair::Loss;
@@ -300,20 +299,13 @@ impl<W: Workload> World<'_, W> {
         };
         self.stepped = node;
         if self.trace.is_on {
-            let stored = Stored {
-                is_retired: store.is_retired(),
-                committed: Some(store.reader().committed_at_open()),
-                contradiction: store.reader().contradiction_at_open(),
-            };
-            let recording = Recording::of_start(&config, &recovered, loss, stored);
-            self.trace.recordings.insert(node, recording);
+            self.trace.recordings.insert(node, Recording::of_start(&config, &recovered));
         }
         let mut config = DriverConfig::new(config);
         (config.limits, config.records_steps) = (self.tuning.limits, true);
         config.limits.pipelining = self.tuning.pipelines(node, self.machines[node].boot);
         // The other nodes read like release 0.1.3.
         config.has_fast_reads = config.limits.pipelining;
-        (config.loss, config.is_retired) = (loss, store.is_retired());
         config.voter_policy = self.voter_policy(node);
         let wall_ms = self.machines[node].clock.wall_ms(self.now);
         let start = Driver::start(config, recovered.clone(), store.reader(), wall_ms);

@@ -1,17 +1,16 @@
 //! Shows each step of a replica, and each turn of its driver, to the checkers and the trace.
 
 use quorate_core::io::{Event, Input, Message, SnapshotWrite};
-use quorate_core::message::Request;
+use quorate_core::message::{Request, Response};
 use quorate_core::reasons;
 use quorate_core::{Epoch, NodeId};
 use quorate_driver::driver::{Replies, Step};
-use quorate_rpc::stream::Mark;
 use quorate_storage::StoreWrite;
 
 use super::World;
 use super::snapshots::ITS_DISK;
 use crate::counters::{Count, Extra};
-use crate::facts::Seen;
+use crate::facts::{Rpc, Seen};
 use crate::history::RoleChange;
 use crate::process::{Process, Reply, Tokens, Watch};
 use crate::trace::{self, What};
@@ -39,12 +38,15 @@ impl<W: Workload> World<'_, W> {
             for event in &step.output.events {
                 self.check_event(node, event);
             }
-            if let Some(Input::Request { id, request, .. }) = step.input
-                && step.mark != Some(Mark::Acknowledgement)
-            {
+            let pending = match step.input {
+                Some(Input::Request { id, request, .. }) => Some((id, request)),
+                Some(Input::OfferStream { id, request, .. }) => Some((id, Request::Fetch(request))),
+                _ => None,
+            };
+            if let Some((id, request)) = pending {
                 process.watch.requests.insert(id, (request, reply.take()));
             }
-            for message in &step.output.messages {
+            for message in step.output.messages {
                 self.check_message(node, &mut process.watch, message);
             }
         }
@@ -93,7 +95,7 @@ impl<W: Workload> World<'_, W> {
     fn record(&mut self, node: usize, process: &Process<W::Machine>, step: &Step) {
         let Some(recording) = self.trace.recordings.get_mut(&node) else { return };
         if let Some(input) = &step.input {
-            recording.begin_step(step.now, input, step.mark);
+            recording.begin_step(step.now, input);
         }
         if let Some(recorded) = recording.steps.last_mut() {
             recorded.writes.clone_from(&step.output.writes);
@@ -131,18 +133,29 @@ impl<W: Workload> World<'_, W> {
         }
     }
 
-    fn check_message(&mut self, node: usize, watch: &mut Watch, message: &Message) {
+    fn check_message(&mut self, node: usize, watch: &mut Watch, message: Message) {
         watch.messages += 1;
+        let (message, in_stream) = match message {
+            Message::Request { id, request, .. } => (Rpc::Request { id, request }, false),
+            Message::Response { id, response } => (Rpc::Response { id, response }, false),
+            Message::Push { id, response } => {
+                (Rpc::Response { id, response: Response::Fetch(response) }, true)
+            }
+            Message::Acknowledgement { id, request, .. } => {
+                (Rpc::Request { id, request: Request::Fetch(request) }, true)
+            }
+        };
         let mut asked = None;
-        match message {
-            Message::Request { request: Request::AddVoter(_), .. } => self.count(Count::Joins),
-            Message::Request { .. } => {}
-            Message::Response { id, .. } => {
-                let open = match id.open_fetch() {
-                    Some(fetch) => watch.requests.get(&fetch).map(|(request, reply)| {
+        match &message {
+            Rpc::Request { request: Request::AddVoter(_), .. } => self.count(Count::Joins),
+            Rpc::Request { .. } => {}
+            Rpc::Response { id, .. } => {
+                let open = if in_stream {
+                    watch.requests.get(id).map(|(request, reply)| {
                         (request.clone(), reply.as_ref().and_then(Tokens::for_push))
-                    }),
-                    None => watch.requests.remove(id),
+                    })
+                } else {
+                    watch.requests.remove(id)
                 };
                 let Some((request, reply)) = open else {
                     return self.fail("nothing-odd", format!("n{} responds twice", node + 1));
@@ -151,7 +164,7 @@ impl<W: Workload> World<'_, W> {
                 watch.held.extend(reply);
             }
         }
-        self.observe(&Seen::Sent { node, message, asked: asked.as_ref() });
+        self.observe(&Seen::Sent { node, message: &message, asked: asked.as_ref(), in_stream });
     }
 
     fn check_event(&mut self, node: usize, event: &Event) {

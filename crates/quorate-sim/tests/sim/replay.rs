@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_core::io::{Message, RequestId};
-use quorate_core::message::Request;
+use quorate_core::message::{Request, Response};
 use quorate_driver::{CommittedBatch, Leadership, StateMachine};
 use quorate_sim::plan::Plan;
 use quorate_sim::run::{run, run_recorded};
@@ -33,13 +33,19 @@ fn printed(step: &Step, askers: &mut BTreeMap<RequestId, String>) -> Vec<String>
     lines.extend(step.events.iter().map(|event| format!("event  {}", print::event(event))));
     for message in &step.messages {
         lines.push(match message {
-            Message::Request { to, request, id } => {
+            Message::Request { to, request, .. } => {
                 let searches = matches!(request, Request::Fetch(_)) && step.leader != Some(to.id);
-                print::outgoing(to, request, searches) + id.open_fetch().map_or("", |_| " (ack)")
+                print::outgoing(to, request, searches)
+            }
+            Message::Acknowledgement { to, request, .. } => {
+                print::outgoing(to, &Request::Fetch(request.clone()), false) + " (ack)"
             }
             Message::Response { id, response } => {
-                let (id, kind) = id.open_fetch().map_or((*id, ""), |fetch| (fetch, " (push)"));
-                format!("-> {:<3} {}{kind}", askers[&id], print::response(response))
+                format!("-> {:<3} {}", askers[id], print::response(response))
+            }
+            Message::Push { id, response } => {
+                let response = print::response(&Response::Fetch(response.clone()));
+                format!("-> {:<3} {response} (push)", askers[id])
             }
         });
     }
@@ -56,6 +62,9 @@ fn replay(recording: &Recording) -> usize {
             let text = harness.run(command).unwrap_or_else(|error| panic!("{command}: {error}"));
             // What waits for an answer shows in nothing.
             let shown = text.lines().filter(|line| !matches!(*line, "(parked)" | "(held)"));
+            // The runner polls for these results, which are no output of a step.
+            let shown =
+                shown.filter(|line| !line.starts_with("read ") && !line.starts_with("transfer "));
             found.extend(shown.map(str::to_owned));
         }
         assert_eq!(found, printed(step, &mut askers), "step {n}: {:?}", step.commands);
@@ -74,7 +83,6 @@ fn what_a_replica_was_told_is_a_script_of_the_core() {
 #[ignore = "slow; the gate runs it"]
 fn what_a_replica_was_told_is_a_script_of_the_core_in_full() {
     let (mut steps, mut told) = (0, String::new());
-    // A transfer is not recorded, so these are seeds in which no lagging leader hands over.
     for (scenario, seed) in [
         ("default", 2),
         ("default", 5),
@@ -82,6 +90,8 @@ fn what_a_replica_was_told_is_a_script_of_the_core_in_full() {
         ("repeated-fetches", 0),
         ("old-voters", 1),
         ("snapshots", 1),
+        ("reads", 1),
+        ("reads", 2),
     ] {
         let plan = scenarios::find(scenario).unwrap().draw(seed);
         let (_, recordings) = run_recorded(&plan, seed, &Ledger);
@@ -115,6 +125,11 @@ fn what_a_replica_was_told_is_a_script_of_the_core_in_full() {
         "\nstored ",
         "\nreceived ",
         " log-start=",
+        "\nread\n",
+        "\noverlapping-read\n",
+        "\nread-index ",
+        "\ntransfer ",
+        "\nlast-batch ",
     ] {
         assert!(told.contains(command), "{command:?} is not in it");
     }

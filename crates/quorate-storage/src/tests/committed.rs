@@ -10,7 +10,7 @@ fn log() -> [EncodedBatch; 3] {
 }
 
 fn stored(fs: &MemFs) -> (i64, bool) {
-    let committed = open_mem(fs).unwrap().store.reader().committed_at_open();
+    let committed = open_mem(fs).unwrap().committed;
     (committed.offset.0, committed.is_exact)
 }
 

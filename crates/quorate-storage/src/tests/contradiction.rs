@@ -16,7 +16,7 @@ fn contradiction() -> Contradiction {
 }
 
 fn stored(fs: &MemFs) -> Option<Contradiction> {
-    open_mem(fs).unwrap().store.reader().contradiction_at_open()
+    open_mem(fs).unwrap().contradiction
 }
 
 fn contradicted() -> MemFs {

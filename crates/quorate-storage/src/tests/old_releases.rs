@@ -253,7 +253,7 @@ fn a_voter_of_each_other_release_opens_whole() {
 fn the_contradiction_that_1029f77a_stored_still_holds() {
     let dir = golden::copy_of("../1029f77a", "contradicted");
     let opened = golden::open(dir.path()).unwrap();
-    let stored = opened.store.reader().contradiction_at_open().unwrap();
+    let stored = opened.contradiction.unwrap();
     assert_eq!((stored.id, stored.leader, stored.log_end), (0xf181_d46a, NodeId(2), id(14, 1)));
     assert_eq!(opened.log_end, Offset(14));
 }
