@@ -102,23 +102,13 @@ pub struct DriverConfig {
     pub formatted_ms: Option<i64>,
     /// The pool from which this node, while it leads, replaces dead voters.
     pub voter_policy: Option<VoterPolicy>,
-    /// Whether the requests for reads overlap, and their sender counts. The transport must then let
-    /// BeginQuorumEpoch and ReadIndex requests finish, although newer ones follow.
-    pub has_fast_reads: bool,
 }
 
 impl DriverConfig {
     /// Creates a configuration with the default limits.
     pub fn new(core: Config) -> DriverConfig {
         let limits = Limits::default();
-        DriverConfig {
-            core,
-            limits,
-            records_steps: false,
-            formatted_ms: None,
-            voter_policy: None,
-            has_fast_reads: false,
-        }
+        DriverConfig { core, limits, records_steps: false, formatted_ms: None, voter_policy: None }
     }
 }
 
@@ -188,14 +178,7 @@ impl<R: Replies> Driver<R> {
         reader: LogReader<F>,
         wall_ms: i64,
     ) -> Result<(Driver<R>, ApplyQueue), StartError> {
-        let DriverConfig {
-            mut core,
-            limits,
-            records_steps,
-            formatted_ms,
-            voter_policy,
-            has_fast_reads,
-        } = config;
+        let DriverConfig { mut core, limits, records_steps, formatted_ms, voter_policy } = config;
         // An idle leader holds a Fetch for this long. Its response must arrive before either timeout.
         let longest_wait = core.fetch_timeout.min(core.request_timeout) / 2;
         let fetch_timeout = core.fetch_timeout;
@@ -238,7 +221,7 @@ impl<R: Replies> Driver<R> {
             health,
             service: ServiceState::default(),
             calls,
-            reads: Reads::new(has_fast_reads),
+            reads: Reads::default(),
             transfers: Transfers::default(),
             handover,
             lag,

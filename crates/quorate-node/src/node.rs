@@ -323,7 +323,6 @@ fn start_driver<F: FileSystem>(
     driver_config.limits.tail_bytes = config.tail_bytes;
     driver_config.formatted_ms = directory.formatted_ms();
     driver_config.voter_policy = voter_policy;
-    driver_config.has_fast_reads = true;
     let (mut recovered, mut store) = directory.into_parts();
     release_contradiction(&mut recovered, &mut store).map_err(StartError::Storage)?;
     let (driver, queue) = Driver::start(driver_config, recovered, store.reader(), wall_ms())?;

@@ -89,7 +89,8 @@ pub struct Actions<R: Replies> {
     pub read_results: Vec<(ReplyId, Result<Offset, ReadError>)>,
     /// Results of the embedding program's leadership transfers.
     pub transfer_results: Vec<(ReplyId, Result<Transferred, TransferError>)>,
-    /// Requests to other nodes, with their timeouts. Each replaces the previous one of its API.
+    /// Requests to other nodes, with their timeouts. Each replaces the previous one of its API,
+    /// except that several ReadIndex requests can be in flight.
     pub extension_requests: Vec<(Endpoint, CorrelationId, ExtensionRequest, Duration)>,
     /// Responses to the requests of extension APIs.
     pub extension_responses: Vec<(ReplyId, ExtensionResponse)>,

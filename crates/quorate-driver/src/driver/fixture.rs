@@ -54,7 +54,7 @@ pub(super) fn observer() -> (Driver<NoClients>, CorrelationId) {
     config.fetch_timeout = Duration::from_secs(60);
     config.bootstrap_servers = vec![Endpoint::new("leader", 9093)];
     let mut config = DriverConfig::new(config);
-    (config.records_steps, config.has_fast_reads) = (true, true);
+    config.records_steps = true;
     let ((mut recovered, store), now) = (open(), Instant::default());
     recovered.bootstrap.push(ControlRecord::KRaftVersion(KRaftVersion(1)));
     let (mut driver, _) = Driver::<NoClients>::start(config, recovered, store.reader(), 0).unwrap();

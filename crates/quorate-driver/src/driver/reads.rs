@@ -82,8 +82,6 @@ enum Proof {
 
 #[derive(Default)]
 pub(super) struct Reads {
-    /// See [`DriverConfig::has_fast_reads`](super::DriverConfig::has_fast_reads).
-    is_fast: bool,
     /// Reads that wait for a leader, or for the next confirmation.
     queued: Vec<Read>,
     /// Oldest first. All are of one kind and one epoch.
@@ -104,10 +102,6 @@ pub(super) struct Reads {
 }
 
 impl Reads {
-    pub(super) fn new(is_fast: bool) -> Reads {
-        Reads { is_fast, ..Reads::default() }
-    }
-
     pub(super) fn deadline(&self) -> Option<Instant> {
         if self.count == 0 {
             return None;
@@ -120,8 +114,7 @@ impl Reads {
     /// Whether a confirmation can start now. If only the pacer delays it, this sets a timer.
     fn may_start(&mut self, now: Instant) -> bool {
         let Some(latest) = self.confirming.back() else { return true };
-        let gap = self.pacer.gap(self.confirming.len());
-        let Some(gap) = gap.filter(|_| self.is_fast) else { return false };
+        let Some(gap) = self.pacer.gap(self.confirming.len()) else { return false };
         self.starts_at = Some(latest.sent + gap).filter(|at| now < *at);
         self.starts_at.is_none()
     }
@@ -187,7 +180,7 @@ impl<R: Replies> Driver<R> {
     }
 
     pub(super) fn on_remote_read(&mut self, now: Instant, id: ReplyId, sender: Option<Requester>) {
-        if let Some(sender) = sender.filter(|_| self.reads.is_fast)
+        if let Some(sender) = sender
             && let Some(index) = self.replica.index_for(&sender)
         {
             let response = ExtensionResponse::ReadIndex(Ok((sender.epoch, index)));
@@ -274,7 +267,7 @@ impl<R: Replies> Driver<R> {
         if self.reads.retry_at.is_some_and(|at| now < at) {
             return None;
         }
-        let sender = self.replica.requester().filter(|_| self.reads.is_fast);
+        let sender = self.replica.requester();
         let request = sender.map_or(ExtensionRequest::ReadIndex, ExtensionRequest::VoterReadIndex);
         self.call_extension(request, self.calls.request_timeout).map(Proof::Request)
     }

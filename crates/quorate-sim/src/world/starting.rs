@@ -304,8 +304,6 @@ impl<W: Workload> World<'_, W> {
         let mut config = DriverConfig::new(config);
         (config.limits, config.records_steps) = (self.tuning.limits, true);
         config.limits.pipelining = self.tuning.pipelines(node, self.machines[node].boot);
-        // The other nodes read like release 0.1.3.
-        config.has_fast_reads = config.limits.pipelining;
         config.voter_policy = self.voter_policy(node);
         let wall_ms = self.machines[node].clock.wall_ms(self.now);
         let start = Driver::start(config, recovered.clone(), store.reader(), wall_ms);
