@@ -298,6 +298,7 @@ impl Node {
         let batch = match write {
             Write::Append(batch) => batch,
             Write::ElectionState(_) | Write::Removed(_) => return,
+            Write::Retired | Write::Contradiction(_) => panic!("all replicas share one history"),
             Write::Truncate { to } => panic!("nothing is ever cut, and so not to {to}"),
             Write::Install { id } | Write::MoveStart { to: id } => {
                 panic!("nobody makes a snapshot, and so not {id}")

@@ -8,7 +8,7 @@ mod alarm;
 use crate::alarms::AlarmKind;
 use crate::guard::Permission;
 use crate::ids::{Endpoint, Endpoints, NodeId, Offset, OffsetAndEpoch};
-use crate::io::IntegrityFault;
+use crate::io::{IntegrityFault, Write};
 use crate::message::{ErrorCode, Unreachable, VoteResponse};
 use crate::outbox::Context;
 use crate::replica::Replica;
@@ -63,7 +63,7 @@ enum Verdict {
 }
 
 impl Replica {
-    /// The contradiction that the driver must store, before any write of the same step.
+    /// The contradiction that the directory has once all pending writes are durable.
     pub fn contradiction(&self) -> Option<Contradiction> {
         self.dispute.stored
     }
@@ -85,7 +85,7 @@ impl Replica {
         if !self.is_only_voter() || !has_own_history {
             return;
         }
-        self.store_contradiction(leader);
+        self.store_contradiction(cx, leader);
         if matches!(self.role, Role::Leader(_)) {
             self.become_resigned(cx, "another quorum has a leader");
         }
@@ -101,7 +101,7 @@ impl Replica {
         match self.judge(&fault) {
             Verdict::Halt => self.halt(cx, fault),
             Verdict::GoOn => self.go_on(cx, fault),
-            Verdict::Probe => self.identify(fault),
+            Verdict::Probe => self.identify(cx, fault),
         }
         // No Fetch follows. A backoff would only delay the probe or the pre-vote.
         Handled::Done
@@ -124,7 +124,7 @@ impl Replica {
     }
 
     fn halt(&mut self, cx: &mut Context<'_>, fault: IntegrityFault) {
-        self.store_contradiction(fault.leader);
+        self.store_contradiction(cx, fault.leader);
         self.dispute.refusal = None;
         self.dispute.has_halted = true;
         // A pre-vote that is still in flight must not make this replica a candidate.
@@ -133,12 +133,12 @@ impl Replica {
     }
 
     /// Starts to ask whether the leader has the directory that the voter set records.
-    fn identify(&mut self, fault: IntegrityFault) {
+    fn identify(&mut self, cx: &mut Context<'_>, fault: IntegrityFault) {
         let Role::Follower(role) = &self.role else { unreachable!("only a follower has a fault") };
         let leader = self.leader_destination(role).expect("a follower has its leader's endpoint");
         // An earlier contradiction keeps its leader, or the probe's proof would remove it.
         if self.dispute.stored.is_none() {
-            self.store_contradiction(fault.leader);
+            self.store_contradiction(cx, fault.leader);
         }
         self.refuse(Refusal::Unidentified { fault, endpoint: leader.endpoint });
     }
@@ -165,13 +165,32 @@ impl Replica {
         }
     }
 
-    fn store_contradiction(&mut self, leader: NodeId) {
+    fn store_contradiction(&mut self, cx: &mut Context<'_>, leader: NodeId) {
         // The id stays, so that a release still applies after the node has restarted.
         let id = match self.dispute.stored {
             Some(earlier) => earlier.id,
             None => self.rng.number(),
         };
-        self.dispute.stored = Some(Contradiction { id, leader, log_end: self.log.end_and_epoch() });
+        let log_end = self.log.end_and_epoch();
+        self.set_contradiction(cx, Some(Contradiction { id, leader, log_end }));
+    }
+
+    /// Stores or removes the contradiction, unless that changes nothing.
+    #[inline]
+    pub(crate) fn set_contradiction(
+        &mut self,
+        cx: &mut Context<'_>,
+        contradiction: Option<Contradiction>,
+    ) {
+        if self.dispute.stored == contradiction {
+            return;
+        }
+        self.dispute.stored = contradiction;
+        if !self.storage_failed {
+            // A later epoch of this step must not replace an election state ahead of this write.
+            cx.election_write = None;
+            self.outbox.write(cx, Write::Contradiction(contradiction));
+        }
     }
 
     /// Whether the leader has announced its recorded address, while this replica knows it by
@@ -260,7 +279,9 @@ impl Replica {
         match outcome {
             Ok(response) if response.error == ErrorCode::INVALID_VOTER_KEY => {
                 // The majority may need this voter, so it must take its own leader's snapshot.
-                self.dispute.stored.take_if(|stored| stored.leader == fault.leader);
+                if self.dispute.stored.is_some_and(|stored| stored.leader == fault.leader) {
+                    self.set_contradiction(cx, None);
+                }
                 self.go_on(cx, fault);
             }
             // The contradiction stays stored, so the later leader must prove its history.

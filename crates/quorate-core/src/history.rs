@@ -214,7 +214,7 @@ impl Replica {
             Evidence::Contradiction(at) => {
                 return self.on_contradiction(cx, at);
             }
-            Evidence::SameBatch => self.dispute.stored = None,
+            Evidence::SameBatch => self.set_contradiction(cx, None),
             Evidence::NoLocalBatch => {}
             Evidence::OnlySnapshot(id) => {
                 if !self.admit_snapshot(id) {

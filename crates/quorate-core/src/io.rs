@@ -14,6 +14,7 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use crate::config::Recovered;
+use crate::contradiction::Contradiction;
 use crate::ids::{
     DirectoryId, Endpoint, Epoch, Instant, NodeId, Offset, OffsetAndEpoch, ReplicaKey,
 };
@@ -261,6 +262,11 @@ pub enum Write {
     /// Store or clear the offset of the record that removed this directory from the voters. The
     /// marker prevents an automatic rejoin even after the log has dropped that record.
     Removed(Option<Offset>),
+    /// Store that a recovery has [retired](crate::retired) this log's quorum.
+    Retired,
+    /// Store or remove the fact that this log has met a leader of another history. It precedes the
+    /// write of that leader's epoch, so that no restart finds the epoch alone.
+    Contradiction(Option<Contradiction>),
     /// Advance the log start. Segments and snapshots entirely below it can be deleted. The snapshot
     /// that ends there is kept.
     MoveStart {

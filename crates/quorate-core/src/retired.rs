@@ -9,7 +9,7 @@
 //!
 //! A replica retires only when its own request is rejected at the address of one of its committed
 //! voters. Anything else only raises an alarm, because it can come from a copy that was restored
-//! elsewhere as a rehearsal. The driver stores the retirement, and only an operator undoes it.
+//! elsewhere as a rehearsal. The retirement is stored, and only an operator undoes it.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -17,6 +17,7 @@ use alloc::string::String;
 
 use crate::alarms::AlarmKind;
 use crate::ids::{Endpoint, Epoch, Instant, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
+use crate::io::Write;
 use crate::message::{
     ErrorCode, FetchRequest, Received, Request, Response, Unreachable, VoteRequest,
 };
@@ -255,6 +256,7 @@ impl Replica {
             }
         } else if is_voter {
             self.retirement.is_retired = true;
+            self.outbox.write(cx, Write::Retired);
             // A vote that is still in flight must not elect this replica.
             self.outbox.forget_requests();
             if matches!(self.role, Role::Leader(_)) {

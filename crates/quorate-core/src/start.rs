@@ -84,7 +84,9 @@ impl Replica {
         now: Instant,
         output: &mut Output,
     ) -> Result<Replica, StartError> {
-        Replica::create(config, recovered, Outbox::default(), now, output)
+        let mut replica = Replica::create(config, recovered, Outbox::default(), now)?;
+        replica.take_first_step(&mut Context::new(now, output));
+        Ok(replica)
     }
 
     /// Starts again on a reopened directory. If that fails, the replica is unchanged.
@@ -99,12 +101,15 @@ impl Replica {
         config.directory = new_directory_id.unwrap_or(config.directory);
         // The damage may have cost the directory what the running replica still knows.
         recovered.committed = Committed { is_exact: false, ..self.known_committed() };
-        recovered.is_retired = self.retirement.is_retired;
-        recovered.contradiction = self.dispute.stored;
-        match Replica::create(config, recovered, self.outbox.restarted(), cx.now, cx.output) {
-            Ok(replica) => *self = replica,
+        recovered.is_retired |= self.retirement.is_retired;
+        let mut replica = match Replica::create(config, recovered, self.outbox.restarted(), cx.now)
+        {
+            Ok(replica) => replica,
             Err(error) => return Reply::RestartFailed(error),
-        }
+        };
+        replica.set_contradiction(cx, self.dispute.stored);
+        replica.take_first_step(cx);
+        *self = replica;
         Reply::Done
     }
 
@@ -113,7 +118,6 @@ impl Replica {
         recovered: Recovered,
         outbox: Outbox,
         now: Instant,
-        output: &mut Output,
     ) -> Result<Replica, StartError> {
         // Kafka allows zero for these settings, but a zero timer would always be due.
         for time in [
@@ -234,11 +238,13 @@ impl Replica {
         replica.dispute.stored = recovered.contradiction;
         replica.list_change =
             replica.find_list_change(recovered.election.as_ref(), &leader_changes);
-        let mut cx = Context::new(now, output);
-        replica.resume(&mut cx, recovered.election);
-        replica.persist_election(&mut cx);
-        replica.finish(&mut cx, false);
         Ok(replica)
+    }
+
+    fn take_first_step(&mut self, cx: &mut Context<'_>) {
+        self.resume(cx, self.persisted.clone());
+        self.persist_election(cx);
+        self.finish(cx, false);
     }
 
     /// Restores the epoch, vote and leader, unless the log has a later epoch than the stored one.

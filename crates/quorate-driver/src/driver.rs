@@ -195,7 +195,6 @@ impl<R: Replies> Driver<R> {
         let alarms = Alarms::new(leader, formatted_ms, wall_ms, attendance);
         let mut output = Output::default();
         let health = HealthState::new(limits, recovered.loss, now);
-        let history = HistoryState::new(reader.clone(), recovered.contradiction);
         let replica = Replica::start(core, recovered, now, &mut output)?;
         let mut driver = Driver {
             replica,
@@ -206,7 +205,7 @@ impl<R: Replies> Driver<R> {
             fetch_timeout,
             wall_ms,
             log,
-            history,
+            history: HistoryState::new(reader.clone()),
             is_boundary_on_disk: healing::boundary_check(reader),
             committed: latest.map_or(Offset::ZERO, |latest| latest.offset),
             durable: WriteId::default(),
@@ -346,9 +345,7 @@ impl<R: Replies> Driver<R> {
             Ok(Response::FetchSnapshot(chunk)) => self.load_snapshot_voters(now, chunk),
             _ => {}
         }
-        let was_retired = self.replica.is_retired();
         self.step(now, Input::Response { id, response });
-        self.actions.retires |= !was_retired && self.replica.is_retired();
     }
 
     /// Passes in a response that leaves a Fetch open.
@@ -512,7 +509,6 @@ impl<R: Replies> Driver<R> {
             deadline: self.output.deadline,
         });
         let writes = self.actions.writes.len();
-        self.store_contradiction();
         self.queue_writes(now);
         self.queue_snapshot_writes(now);
         if let Some(output) = recorded {

@@ -60,6 +60,8 @@ impl Log {
             }
             Write::MoveStart { to } => StoreWrite::MoveStart { to },
             Write::Removed(at) => StoreWrite::Removed(at),
+            Write::Retired => StoreWrite::Retired,
+            Write::Contradiction(contradiction) => StoreWrite::Contradiction(contradiction),
         }
     }
 

@@ -5,10 +5,11 @@
 //! consecutive appends can survive, and recovery keeps those before the first gap.
 
 use quorate_core::config::Recovered;
+use quorate_core::contradiction::Contradiction;
 use quorate_core::io::ElectionState;
 use quorate_core::message::{ControlRecord, KRaftVersion};
 use quorate_core::repair::Loss;
-use quorate_core::{Epoch, Offset, ReplicaKey};
+use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
 
 use crate::batches::{BatchId, Batches};
 use crate::cluster::id;
@@ -21,6 +22,8 @@ pub(crate) struct Disk {
     pub(crate) log: Vec<BatchId>,
     /// The offset of the voters record that removed this replica.
     pub(crate) removed_at: Option<Offset>,
+    pub(crate) is_retired: bool,
+    pub(crate) contradiction: Option<Contradiction>,
     /// The repair marker.
     pub(crate) loss: Option<Loss>,
     /// For the invariants: the log before the damage, until the repair ends. A leader cannot know of
@@ -37,15 +40,14 @@ pub(crate) enum DiskWrite {
     Append(BatchId),
     Truncate(Offset),
     Removed(Option<Offset>),
+    Retired,
+    Contradiction(Option<Contradiction>),
 }
 
 impl DiskWrite {
     /// Whether the write is ordered against all before and after it.
     fn is_barrier(&self) -> bool {
-        match self {
-            DiskWrite::ElectionState(_) | DiskWrite::Truncate(_) | DiskWrite::Removed(_) => true,
-            DiskWrite::Append(_) => false,
-        }
+        !matches!(self, DiskWrite::Append(_))
     }
 }
 
@@ -65,7 +67,12 @@ impl Disk {
                 ..Disk::default()
             },
             Start::Empty => Disk { loss: Some(Loss::Unknown), ..Disk::default() },
-            Start::Formatted | Start::Contradicted | Start::EditedList { .. } => Disk::default(),
+            Start::Contradicted => {
+                let log_end = OffsetAndEpoch::default();
+                let contradiction = Some(Contradiction { id: 0, leader: NodeId(1), log_end });
+                Disk { contradiction, ..Disk::default() }
+            }
+            Start::Formatted | Start::EditedList { .. } => Disk::default(),
         }
     }
 
@@ -74,6 +81,8 @@ impl Disk {
         match write {
             DiskWrite::ElectionState(state) => self.election = Some(state.clone()),
             DiskWrite::Removed(at) => self.removed_at = *at,
+            DiskWrite::Retired => self.is_retired = true,
+            DiskWrite::Contradiction(contradiction) => self.contradiction = *contradiction,
             DiskWrite::Truncate(to) => self.log.retain(|id| batches.get(*id).end <= *to),
             DiskWrite::Append(id) => {
                 let batch = batches.get(*id);
@@ -140,6 +149,8 @@ impl Disk {
             bootstrap,
             control: control.collect(),
             loss: self.loss,
+            is_retired: self.is_retired,
+            contradiction: self.contradiction,
             ..Recovered::default()
         }
     }

@@ -13,7 +13,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
 
 use bytes::Bytes;
-use quorate_core::contradiction::Contradiction;
 use quorate_core::guard::Guard;
 use quorate_core::io::{
     CorrelationId, Event, Input, Message, NotAppended, Output, ProposalId, Reply, RequestId,
@@ -31,7 +30,7 @@ use crate::batches::{BatchId, Batches};
 use crate::cluster::{Cluster, node_at};
 use crate::disk::{Disk, DiskWrite};
 use crate::intern::fingerprint;
-use crate::scenario::{Injection, Start};
+use crate::scenario::Injection;
 
 thread_local! {
     static IN_THE_CORE: Cell<bool> = const { Cell::new(false) };
@@ -221,13 +220,9 @@ impl Node {
         deeds: &mut Vec<Deed>,
     ) -> Result<Node, String> {
         let config = cluster.configs[usize::from(place)].clone();
-        let mut recovered = disk.recovered(cluster.bootstrap.clone(), batches);
+        let recovered = disk.recovered(cluster.bootstrap.clone(), batches);
         let mut output = Output::default();
         let now = Instant::default();
-        if matches!(cluster.scenario.start, Start::Contradicted) {
-            let log_end = OffsetAndEpoch::default();
-            recovered.contradiction = Some(Contradiction { id: 0, leader: NodeId(1), log_end });
-        }
         let start = || Replica::start(config, recovered, now, &mut output);
         let replica = guarded(start)?.map_err(|error| format!("does not start: {error}"))?;
         let mut node = Node {
@@ -276,6 +271,9 @@ impl Node {
             Some((_, DiskWrite::Append(id))) => batches.show(*id),
             Some((_, DiskWrite::Truncate(to))) => format!("truncate to {to}"),
             Some((_, DiskWrite::Removed(at))) => format!("removed from the voters at {at:?}"),
+            Some((_, write @ (DiskWrite::Retired | DiskWrite::Contradiction(_)))) => {
+                format!("{write:?}")
+            }
         }
     }
 
@@ -572,6 +570,8 @@ impl Node {
         let write = match write {
             Write::ElectionState(state) => DiskWrite::ElectionState(state),
             Write::Removed(at) => DiskWrite::Removed(at),
+            Write::Retired => DiskWrite::Retired,
+            Write::Contradiction(contradiction) => DiskWrite::Contradiction(contradiction),
             Write::Append(batch) => {
                 if batch.base != end {
                     return Err(format!("appends at {} to a log that ends at {end}", batch.base));

@@ -130,8 +130,8 @@ impl Image {
     pub(crate) fn apply(&mut self, write: &StoreWrite, committed: &[(Entry, Epoch)]) {
         match write {
             StoreWrite::ElectionState(state) => self.election = Some(as_stored(state)),
-            // It is no part of the log.
-            StoreWrite::Removed(_) => {}
+            // These are no part of the log.
+            StoreWrite::Removed(_) | StoreWrite::Retired | StoreWrite::Contradiction(_) => {}
             StoreWrite::Truncate { to } => {
                 let keep = self.count_below(*to);
                 self.log.truncate(keep);

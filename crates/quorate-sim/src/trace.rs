@@ -88,6 +88,10 @@ pub(crate) fn write(id: u64, write: &StoreWrite) -> String {
             format!("#{id} append {}..{}@{}{voters}", batch.base, batch.end, batch.epoch)
         }
         StoreWrite::Removed(at) => format!("#{id} removed {}", or_none(*at)),
+        StoreWrite::Retired => format!("#{id} retired"),
+        StoreWrite::Contradiction(stored) => {
+            format!("#{id} contradicted by {}", or_none(stored.map(|stored| stored.leader)))
+        }
         StoreWrite::Truncate { to } => format!("#{id} truncate {to}"),
         StoreWrite::Install { id: snapshot } => format!("#{id} install {snapshot}"),
         StoreWrite::MoveStart { to } => format!("#{id} move start {to}"),

@@ -37,6 +37,10 @@ pub enum StoreWrite {
     },
     /// Store or clear the marker that this directory was removed from the voters.
     Removed(Option<Offset>),
+    /// Store that a recovery has replaced this log's quorum.
+    Retired,
+    /// Store or remove the fact that this log has met another history.
+    Contradiction(Option<Contradiction>),
     /// Replace the log with an empty one that starts at the end of this snapshot, and delete older
     /// snapshots. The snapshot's file must exist.
     Install {
@@ -190,19 +194,9 @@ impl<F: FileSystem> Committer<F> {
         })
     }
 
-    /// Records durably that a recovery has replaced this log's quorum.
-    pub fn retire(&mut self) -> Result<(), StorageError> {
-        self.unless_failed(|this| crate::retired::write(&this.fs, &this.log_dir))
-    }
-
-    /// Stores or removes durably that this log has met another history.
-    pub fn store_contradiction(
-        &mut self,
-        contradiction: Option<Contradiction>,
-    ) -> Result<(), StorageError> {
-        self.unless_failed(|this| {
-            crate::contradiction::write(&this.fs, &this.log_dir, contradiction)
-        })
+    /// Removes any stored contradiction durably, before the replica starts.
+    pub(crate) fn remove_contradiction(&mut self) -> Result<(), StorageError> {
+        self.unless_failed(|this| crate::contradiction::write(&this.fs, &this.log_dir, None))
     }
 
     /// See [`Store::await_other_voters`](crate::Store::await_other_voters). `is_new` tells that
@@ -333,6 +327,10 @@ impl<F: FileSystem> Committer<F> {
         match first {
             StoreWrite::ElectionState(state) => self.write_election(state)?,
             StoreWrite::Removed(at) => removed::write(&self.fs, &self.log_dir, at)?,
+            StoreWrite::Retired => crate::retired::write(&self.fs, &self.log_dir)?,
+            StoreWrite::Contradiction(contradiction) => {
+                crate::contradiction::write(&self.fs, &self.log_dir, contradiction)?;
+            }
             StoreWrite::Truncate { to } => {
                 self.lower_position(self.log.extent(to.min(self.log.end())))?;
                 self.log.truncate(to)?;

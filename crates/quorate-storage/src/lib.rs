@@ -17,7 +17,7 @@
 //! | `Append` that rolls | truncate the old segment's zeros and sync it; create the new segment and its indexes; sync the directory; then as `Append` | both segments and the new directory entry | the old segment and the directory |
 //! | `Append` of an irregular batch (see below) | sync the segment; rewrite `leader-epoch-checkpoint` with the batch's epoch and sync the directory; then as `Append` | as `Append` | the earlier appends and that file |
 //! | `ElectionState` | write `quorum-state.tmp`, sync it, rename it over `quorum-state`, sync the directory | everything | **barrier** |
-//! | `Removed` | as `ElectionState`, for `removed-voter`; or unlink that file and sync the directory | everything | **barrier** |
+//! | `Removed`, `Retired`, `Contradiction` | as `ElectionState`, for `removed-voter`, `retired-voter` or `two-histories`; or unlink that file and sync the directory | everything | **barrier** |
 //! | `Truncate` | rewrite `leader-epoch-checkpoint` if it names a removed epoch; unlink later segments, newest first, syncing the directory after each; truncate the segment and sync it | everything | **barrier** |
 //! | `Install` of a frozen snapshot | empty `leader-epoch-checkpoint` and sync the directory; unlink the segments, newest first, syncing the directory after each; create the new segment and its indexes, and sync the directory; unlink older snapshots | everything except the removal of older snapshots | **barrier**, with the same exception |
 //! | `MoveStart` to a frozen snapshot | unlink the segments entirely below it, oldest first, syncing the directory after each; unlink older snapshots | as `Install` | as `Install` |
@@ -29,8 +29,7 @@
 //! The file `quorate-synced` records what is durable, so that recovery can tell a torn write from
 //! lost data (see [`repair`]). It is overwritten without a sync after an `Append` or `MoveStart`,
 //! and with a sync after an `ElectionState` and before a `Truncate` or `Install`. Another thread
-//! writes `quorate-committed`, which needs no order with these writes. The file `two-histories` is
-//! durable before any write that was submitted after it.
+//! writes `quorate-committed`, which needs no order with these writes.
 //!
 //! # Snapshots
 //!

@@ -177,7 +177,7 @@ impl<F: FileSystem> Store<F> {
     ///
     /// An I/O error.
     pub fn release_contradiction(&mut self) -> Result<(), StorageError> {
-        self.committer.store_contradiction(None)
+        self.committer.remove_contradiction()
     }
 
     /// That record, after the first one of the unbroken run of records with the same voters.

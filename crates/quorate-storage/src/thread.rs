@@ -9,7 +9,6 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use quorate_core::contradiction::Contradiction;
 use quorate_core::history::Committed;
 use quorate_core::io::WriteId;
 
@@ -97,19 +96,6 @@ impl Submitter {
         self.lane.changed.notify_one();
     }
 
-    /// Queues [`Committer::retire`], which has no event. Returns at once.
-    pub fn retire(&self) {
-        self.lane.lock().retires = true;
-        self.lane.changed.notify_one();
-    }
-
-    /// Queues [`Committer::store_contradiction`], which has no event. It is durable before any later
-    /// write begins. Returns at once.
-    pub fn store_contradiction(&self, contradiction: Option<Contradiction>) {
-        self.lane.lock().contradiction = Some(contradiction);
-        self.lane.changed.notify_one();
-    }
-
     /// Has the committed offset stored, without delaying any write. Returns at once.
     pub fn store_committed(&self, committed: Committed) {
         self.lane.committed.set(committed);
@@ -156,9 +142,6 @@ struct Queue {
     bytes: usize,
     /// The number of queued writes that precede the end of the repair.
     finish_repair_after: Option<usize>,
-    retires: bool,
-    /// The next content of the file `two-histories`, which overtakes the queued writes.
-    contradiction: Option<Option<Contradiction>>,
     /// A failed write of the committed offset.
     error: Option<StorageError>,
     stopping: bool,
@@ -166,10 +149,10 @@ struct Queue {
 }
 
 impl Queue {
-    /// Takes the queued writes, but none behind the end of a repair or a contradiction.
+    /// Takes the queued writes, but none behind the end of a repair.
     fn take(&mut self) -> Vec<(WriteId, StoreWrite)> {
         match &mut self.finish_repair_after {
-            _ if self.error.is_some() || self.contradiction.is_some() => Vec::new(),
+            _ if self.error.is_some() => Vec::new(),
             Some(count) => self.writes.drain(..std::mem::take(count)).collect(),
             None => std::mem::take(&mut self.writes),
         }
@@ -192,12 +175,6 @@ impl Lane {
         loop {
             if let Some(error) = queue.error.take() {
                 return Next::Fail(error);
-            }
-            if std::mem::take(&mut queue.retires) {
-                return Next::Retire;
-            }
-            if let Some(contradiction) = queue.contradiction.take() {
-                return Next::Contradiction(contradiction);
             }
             let writes = queue.take();
             if !writes.is_empty() {
@@ -236,8 +213,6 @@ impl Lane {
 enum Next {
     Writes(Vec<(WriteId, StoreWrite)>),
     FinishRepair,
-    Retire,
-    Contradiction(Option<Contradiction>),
     Fail(StorageError),
     Timeout,
     Stop,
@@ -288,14 +263,6 @@ fn commit_until_stopped<F: FileSystem>(
             Next::Writes(writes) => writes,
             Next::FinishRepair => {
                 committer.finish_repair()?;
-                continue;
-            }
-            Next::Retire => {
-                committer.retire()?;
-                continue;
-            }
-            Next::Contradiction(contradiction) => {
-                committer.store_contradiction(contradiction)?;
                 continue;
             }
             Next::Timeout => {

@@ -318,6 +318,10 @@ impl Life {
                 };
                 assert!(at.is_none_or(|at| at < end), "removed at {at:?}")
             }
+            Write::Retired | Write::Contradiction(None) => {}
+            Write::Contradiction(Some(stored)) => {
+                assert_eq!(stored.log_end.offset, facts.log_end, "a later log end would void it");
+            }
             Write::Truncate { to } => {
                 assert!(to < facts.log_end && to >= facts.high_watermark, "truncation to {to}");
                 let is_bound =

@@ -357,7 +357,7 @@ impl Replica {
         if high_watermark > self.committed {
             let before = core::mem::replace(&mut self.committed, high_watermark);
             // The replica has led or followed its own history again.
-            self.dispute.stored = None;
+            self.set_contradiction(cx, None);
             cx.output.events.push(Event::HighWatermark(high_watermark));
             self.learn_membership(cx, before);
         }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use quorate_core::contradiction::Contradiction;
 use quorate_core::io::{
     Content, CorrelationId, Destination, ElectionState, Input, Message, Output, ProposalId,
     ReceivedSnapshot, Reply, RequestId, StorageTrouble, Timeout, Write, WriteId,
@@ -27,7 +26,6 @@ pub(crate) struct Harness {
     unfinished: VecDeque<WriteId>,
     deadline: Option<(Instant, Timeout)>,
     last_election: Option<ElectionState>,
-    contradiction: Option<Contradiction>,
     /// Who sent the requests that have no answer yet.
     askers: BTreeMap<RequestId, String>,
     last_request: u64,
@@ -253,7 +251,6 @@ impl Harness {
         *self = Harness { now, is_disk_instant, is_by_hand, ..Harness::default() };
         self.node = description.config.node.0;
         self.last_election = description.recovered.election.clone();
-        self.contradiction = description.recovered.contradiction;
         let mut output = Output::default();
         let Description { config, recovered, .. } = description;
         match Replica::start(config, recovered, now, &mut output) {
@@ -336,13 +333,6 @@ impl Harness {
     }
 
     fn take(&mut self, output: Output) -> Result<(), String> {
-        let contradiction = self.replica()?.contradiction();
-        if std::mem::replace(&mut self.contradiction, contradiction) != contradiction {
-            let content = contradiction.map_or("removed".into(), |stored| {
-                format!("id={} leader={} end={}", stored.name(), stored.leader, stored.log_end)
-            });
-            self.line(format!("file   two-histories {content}"));
-        }
         let mut elections = 0;
         for (id, write) in output.writes {
             if let Write::ElectionState(state) = &write {

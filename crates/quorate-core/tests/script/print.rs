@@ -92,6 +92,12 @@ pub(crate) fn write(write: &Write) -> String {
         }
         Write::Truncate { to } => format!("truncate {to}"),
         Write::Removed(at) => format!("removed {}", or_none(*at)),
+        Write::Retired => "retired".into(),
+        Write::Contradiction(None) => "two-histories removed".into(),
+        Write::Contradiction(Some(stored)) => {
+            let (id, leader, end) = (stored.name(), stored.leader, stored.log_end);
+            format!("two-histories id={id} leader={leader} end={end}")
+        }
         Write::Install { id } => format!("install {id}"),
         Write::MoveStart { to } => format!("move-start {to}"),
         Write::Append(Batch { base, end, epoch, content, .. }) => {

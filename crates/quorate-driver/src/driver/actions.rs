@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::contradiction::Contradiction;
 use quorate_core::io::{CorrelationId, Destination, Input, Output, Snapshot, WriteId};
 use quorate_core::message::{FetchRequest, LogRange, Request, Response};
 use quorate_core::transfer::{TransferError, Transferred};
@@ -55,10 +54,6 @@ pub struct Actions<R: Replies> {
     pub writes: Vec<(WriteId, StoreWrite)>,
     /// Whether to end the directory's repair state. Reset it when that is under way.
     pub finishes_repair: bool,
-    /// Whether to store the replica's retirement. Reset it when that is under way.
-    pub retires: bool,
-    /// The contradiction to store or remove. It must be durable before any of `writes` begins.
-    pub contradiction: Option<Option<Contradiction>>,
     /// The committed offset to store. Take it when that is under way.
     pub committed: Option<Committed>,
     /// A scrub step for the [`ColdReader`](crate::cold::ColdReader).
@@ -103,8 +98,6 @@ impl<R: Replies> Default for Actions<R> {
         Actions {
             writes: Vec::new(),
             finishes_repair: false,
-            retires: false,
-            contradiction: None,
             committed: None,
             scrub: None,
             snapshot_jobs: Vec::new(),

@@ -205,14 +205,13 @@ impl<R: Replies> Driver<R> {
         let log = Log::new(recovered.log_end, self.limits.tail_bytes);
         let new_directory_id = self.new_directory_id();
         let loss = recovered.loss;
-        let contradiction = recovered.contradiction;
         let restart = Input::Restart { recovered: Box::new(recovered), new_directory_id };
         // The writes of this step are for the new log, so they are queued below.
         if let Reply::RestartFailed(error) = self.replica.step(now, restart, &mut self.output) {
             return Err(error);
         }
         (self.log, self.committed, self.durable) = (log, committed, WriteId::default());
-        self.history = HistoryState::new(reader.clone(), contradiction);
+        self.history = HistoryState::new(reader.clone());
         self.is_boundary_on_disk = boundary_check(reader);
         (self.reads_in_flight, self.observers) = (0, Observers::new(self.limits));
         self.notices.push(Notice::Reopened { committed });

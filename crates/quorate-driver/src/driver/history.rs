@@ -1,10 +1,9 @@
-//! The driver's part in `docs/protocol/committed-offset.md`: it has the committed offset and a
-//! contradiction stored, and supplies the batch and the voters that the replica compares.
+//! The driver's part in `docs/protocol/committed-offset.md`: it has the committed offset stored,
+//! and supplies the batch and the voters that the replica compares.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::contradiction::Contradiction;
 use quorate_core::history::Committed;
 use quorate_core::io::Input;
 use quorate_core::message::{ControlRecord, FetchSnapshotResponse, SnapshotSlice};
@@ -22,17 +21,11 @@ pub(super) struct HistoryState {
     read_batch: Box<dyn Fn(Offset) -> Option<Bytes> + Send>,
     stored: Offset,
     next_store: Instant,
-    /// The contradiction that the directory has, or is about to get.
-    contradiction: Option<Contradiction>,
 }
 
 impl HistoryState {
-    pub(super) fn new<F: FileSystem>(
-        reader: LogReader<F>,
-        contradiction: Option<Contradiction>,
-    ) -> HistoryState {
+    pub(super) fn new<F: FileSystem>(reader: LogReader<F>) -> HistoryState {
         HistoryState {
-            contradiction,
             read_batch: Box::new(move |offset| reader.batch_at(offset)),
             // After a kill, the offset in the file may not be durable yet.
             stored: Offset::ZERO,
@@ -58,14 +51,6 @@ impl<R: Replies> Driver<R> {
     ) {
         if self.replica.needs_snapshot_voters() {
             self.step(now, Input::SnapshotVoters(voters_in(response)));
-        }
-    }
-
-    pub(super) fn store_contradiction(&mut self) {
-        let contradiction = self.replica.contradiction();
-        if contradiction != self.history.contradiction {
-            self.history.contradiction = contradiction;
-            self.actions.contradiction = Some(contradiction);
         }
     }
 

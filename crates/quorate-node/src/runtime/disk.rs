@@ -47,12 +47,6 @@ impl DiskThreads {
         if std::mem::take(&mut actions.finishes_repair) {
             submitter.finish_repair();
         }
-        if std::mem::take(&mut actions.retires) {
-            submitter.retire();
-        }
-        if let Some(contradiction) = actions.contradiction.take() {
-            submitter.store_contradiction(contradiction);
-        }
         submitter.submit(std::mem::take(&mut actions.writes));
         if let Some(committed) = actions.committed.take() {
             submitter.store_committed(committed);

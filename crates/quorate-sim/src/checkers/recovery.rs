@@ -98,6 +98,7 @@ fn brief(write: &StoreWrite) -> String {
             format!("append {}..{}@{}", batch.base, batch.end, batch.epoch)
         }
         StoreWrite::Removed(at) => format!("removed {at:?}"),
+        StoreWrite::Retired | StoreWrite::Contradiction(_) => format!("{write:?}"),
         StoreWrite::Truncate { to } => format!("truncate {to}"),
         StoreWrite::Install { id } => format!("install {id}"),
         StoreWrite::MoveStart { to } => format!("move start {to}"),

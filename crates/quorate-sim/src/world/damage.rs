@@ -79,25 +79,10 @@ impl<W: Workload> World<'_, W> {
         }
     }
 
-    /// Runs a scrub step and stores a retirement, a contradiction or the end of a repair, if the
-    /// driver asks for it.
+    /// Runs a scrub step and stores the end of a repair, if the driver asks for it.
     pub(super) fn dispatch_health(&mut self, node: usize, process: &mut Process<W::Machine>) {
         if let Some(job) = process.driver.actions().scrub.take() {
             self.send_to_driver(node, Inbound::Scrubbed(process.reader.scrub(job)));
-        }
-        if std::mem::take(&mut process.driver.actions().retires) {
-            if let Err(error) = process.store.committer().retire() {
-                process.store_failed = true;
-                self.send_to_driver(node, Inbound::StoreFailed(error));
-            }
-            self.count_disk_failures(node);
-        }
-        if let Some(contradiction) = process.driver.actions().contradiction.take() {
-            if let Err(error) = process.store.committer().store_contradiction(contradiction) {
-                process.store_failed = true;
-                self.send_to_driver(node, Inbound::StoreFailed(error));
-            }
-            self.count_disk_failures(node);
         }
         if std::mem::take(&mut process.driver.actions().finishes_repair) {
             match process.store.committer().finish_repair() {

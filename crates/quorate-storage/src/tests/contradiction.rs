@@ -1,4 +1,4 @@
-//! The stored contradiction.
+//! The stored contradiction and retirement.
 
 use quorate_core::NodeId;
 use quorate_core::contradiction::{Contradiction, FILE_NAME};
@@ -21,7 +21,7 @@ fn stored(fs: &MemFs) -> Option<Contradiction> {
 
 fn contradicted() -> MemFs {
     let (fs, mut store) = with_log(2, &log());
-    store.committer().store_contradiction(Some(contradiction())).unwrap();
+    run(&mut store, 9, vec![StoreWrite::Contradiction(Some(contradiction()))]).unwrap();
     store.close().unwrap();
     fs
 }
@@ -40,7 +40,7 @@ fn a_crash_keeps_the_earlier_or_the_later_contradiction() {
     let later = Contradiction { leader: NodeId(3), ..contradiction() };
     let replace = |fs: &MemFs| {
         let Ok(mut opened) = open_mem(fs) else { return false };
-        opened.store.committer().store_contradiction(Some(later)).is_ok()
+        run(&mut opened.store, 1, vec![StoreWrite::Contradiction(Some(later))]).is_ok()
     };
     crash_everywhere(&contradicted(), replace, |fs| {
         assert!([Some(contradiction()), Some(later)].contains(&stored(fs)));
@@ -71,6 +71,15 @@ fn a_damaged_file_still_protects_the_log() {
 }
 
 #[test]
+fn a_retirement_is_found_at_the_next_start() {
+    let (fs, mut store) = with_log(2, &log());
+    run(&mut store, 9, vec![StoreWrite::Retired]).unwrap();
+    drop(store);
+    assert!(open_mem(&fs).unwrap().is_retired);
+    assert!(!open_mem(&contradicted()).unwrap().is_retired);
+}
+
+#[test]
 fn an_accepted_loss_removes_it() {
     let fs = contradicted();
     open_mem(&fs).unwrap().store.accept_loss().unwrap();
@@ -87,10 +96,10 @@ fn no_later_epoch_is_stored_without_it() {
     let (submitter, _) =
         crate::start(store, move |event| events.send(event).unwrap(), |_| ()).unwrap();
     submitter.submit(vec![(WriteId(1), election(1))]);
-    submitter.store_contradiction(Some(contradiction()));
-    submitter.submit(vec![(WriteId(2), election(6))]);
+    submitter.submit(vec![(WriteId(2), StoreWrite::Contradiction(Some(contradiction())))]);
+    submitter.submit(vec![(WriteId(3), election(6))]);
     assert!(submitter.close().is_err());
-    assert!(!received.iter().any(|event| matches!(event, StoreEvent::Durable(WriteId(2)))));
+    assert!(!received.iter().any(|event| matches!(event, StoreEvent::Durable(WriteId(2..)))));
 
     std::fs::remove_dir(&blocked).unwrap();
     let election = open(&crate::RealFs, dir.path()).unwrap().election;

@@ -28,6 +28,9 @@ impl Model {
             StoreWrite::Removed(at) => self.removed_at = *at,
             StoreWrite::Append(batch) => self.log.push(batch.clone()),
             StoreWrite::Truncate { to } => self.log.retain(|batch| batch.end <= *to),
+            StoreWrite::Retired | StoreWrite::Contradiction(_) => {
+                panic!("those are tested in `contradiction`")
+            }
             StoreWrite::Install { .. } | StoreWrite::MoveStart { .. } => {
                 panic!("those have crashes of their own, in `snapshot_crash`")
             }
