@@ -17,6 +17,7 @@
 //! 4. `guard.rs`: the conditions that restrict a replica, and the table of what each permits.
 //! 5. `rpc/`: the request and response handlers. Begin with `vote.rs` and `fetch.rs`.
 //! 6. `outbox.rs`: requests in flight, and messages that wait for a durable write.
+//! 7. `invariants.rs`: the conditions that hold after every step.
 
 #![no_std]
 #![forbid(unsafe_code)]
@@ -36,6 +37,7 @@ mod hints;
 pub mod history;
 mod identity;
 pub mod ids;
+mod invariants;
 pub mod io;
 mod link;
 mod log;

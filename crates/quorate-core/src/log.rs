@@ -65,6 +65,31 @@ impl Log {
         }
     }
 
+    /// See `invariants.rs`.
+    pub(crate) fn assert_invariants(&self) {
+        let offsets = self.start.offset..=self.end;
+        assert!(!offsets.is_empty(), "the log does not end before its start");
+        assert!(self.durable_end <= self.end, "only records of the log are durable");
+        assert!(
+            self.epochs.is_sorted_by(|earlier, later| earlier.0 < later.0 && earlier.1 < later.1),
+            "epochs ascend with their first offsets"
+        );
+        assert!(
+            self.epochs.last().is_none_or(|(_, first)| *first < self.end),
+            "every epoch of the log has a record"
+        );
+        assert!(
+            self.snapshots.iter().all(|snapshot| offsets.contains(&snapshot.id.offset)),
+            "every snapshot ends within the log"
+        );
+        assert!(
+            self.start.offset == Offset::ZERO || !self.snapshots.is_empty(),
+            "a snapshot covers the records below the log start"
+        );
+        let flushed_end = self.unflushed.back().map_or(self.durable_end, |(_, end)| *end);
+        assert_eq!(flushed_end, self.end, "the pending writes make the whole log durable");
+    }
+
     pub(crate) fn start(&self) -> Offset {
         self.start.offset
     }

@@ -162,6 +162,31 @@ impl Outbox {
         Outbox { last_correlation: self.last_correlation, ..Outbox::default() }
     }
 
+    /// See `invariants.rs`.
+    pub(crate) fn assert_invariants(&self) {
+        assert!(self.last_election <= self.last_write, "the election state is one of the writes");
+        assert_eq!(
+            self.durable.0 + self.unfinished.len() as u64,
+            self.last_write.0,
+            "every write is durable or pending"
+        );
+        let awaited = self.held.iter().map(|(write, _)| *write);
+        assert!(awaited.clone().is_sorted(), "held messages leave in the order of their writes");
+        assert!(
+            awaited.into_iter().all(|write| self.durable < write && write <= self.last_write),
+            "a message is held only for a pending write"
+        );
+        let fetches = self
+            .slots
+            .values()
+            .filter(|slot| matches!(slot, Slot::Awaiting { kind, .. } if kind.is_fetch()));
+        assert!(fetches.count() <= 1, "two Fetches could append the same offsets twice");
+    }
+
+    pub(crate) fn last_write(&self) -> WriteId {
+        self.last_write
+    }
+
     /// Numbers a write and hands it to storage.
     pub(crate) fn write(&mut self, cx: &mut Context<'_>, write: Write) -> WriteId {
         let id = WriteId(self.last_write.0 + 1);

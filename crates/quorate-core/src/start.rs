@@ -245,6 +245,9 @@ impl Replica {
         self.resume(cx, self.persisted.clone());
         self.persist_election(cx);
         self.finish(cx, false);
+        if cfg!(debug_assertions) {
+            self.assert_invariants();
+        }
     }
 
     /// Restores the epoch, vote and leader, unless the log has a later epoch than the stored one.

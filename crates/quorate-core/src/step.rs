@@ -13,7 +13,18 @@ use crate::role::Role;
 impl Replica {
     /// Processes one input and adds the resulting work to `output`. `now` must never decrease.
     pub fn step(&mut self, now: Instant, input: Input, output: &mut Output) -> Reply {
-        self.dispatch(&mut Context::new(now, output), input)
+        let cx = &mut Context::new(now, output);
+        if !cfg!(debug_assertions) {
+            return self.dispatch(cx, input);
+        }
+        let before = self.before_step();
+        let is_restart = matches!(input, Input::Restart { .. });
+        let reply = self.dispatch(cx, input);
+        self.assert_invariants();
+        if !is_restart {
+            self.assert_progress(&before);
+        }
+        reply
     }
 
     fn dispatch(&mut self, cx: &mut Context<'_>, input: Input) -> Reply {

@@ -52,6 +52,20 @@ impl Streams {
         self.open.is_empty()
     }
 
+    /// See `invariants.rs`.
+    pub(crate) fn assert_invariants(&self, log_end: Offset) {
+        for (index, stream) in self.open.iter().enumerate() {
+            let request = &stream.fetch.request;
+            assert!(request.offset <= stream.pushed, "only pushed records are acknowledged");
+            assert!(stream.pushed <= log_end, "only records of the log are pushed");
+            let mut earlier = self.open[..index].iter();
+            assert!(
+                earlier.all(|other| other.fetch.request.replica != request.replica),
+                "a voter has one stream"
+            );
+        }
+    }
+
     pub(crate) fn on_appended(&mut self, end: Offset, bytes: usize) {
         let Some(total) = self.ends.back().map(|(_, total)| total + bytes as u64) else { return };
         self.ends.push_back((end, total));
