@@ -18,8 +18,9 @@ pub(crate) mod settings;
 mod tests;
 
 pub use quorate_core::alarms::AlarmKind as FindingKind;
-use quorate_core::alarms::{Alarm, kinds};
+use quorate_core::alarms::kinds;
 use quorate_core::wording::term;
+use quorate_rpc::diagnostics::cause_and_step;
 use quorate_wire::Uuid;
 use quorate_wire::message::{DescribeReplicaResponse, DescribedAlarm, DescribedVoter};
 
@@ -85,8 +86,10 @@ impl Finding {
     }
 
     /// Converts a node's alarm.
-    fn reported(kind: FindingKind, node: i32, message: &str) -> Finding {
-        let (cause, step) = match (kind, Alarm::split(message)) {
+    fn reported(alarm: &DescribedAlarm) -> Finding {
+        let kind = FindingKind::from_code(&alarm.code);
+        let message = alarm.message.as_str();
+        let (cause, step) = match (kind, cause_and_step(alarm)) {
             (FindingKind::UnderRepair, _) => (
                 message,
                 "Keep this node running, and start any voter that is stopped. See \
@@ -97,10 +100,9 @@ impl Finding {
                 "Restart and wipe no voter yet: this one may have the only copy of its records. \
                  See integrity-fault in docs/operating/troubleshooting.md",
             ),
-            (_, Some(parts)) => parts,
-            (_, None) => (message, SEE_LOG),
+            (_, (cause, step)) => (cause, step.unwrap_or(SEE_LOG)),
         };
-        Finding { message: printable(message), ..Finding::new(kind, node, cause, step) }
+        Finding { message: printable(message), ..Finding::new(kind, alarm.node_id, cause, step) }
     }
 }
 
@@ -233,11 +235,7 @@ pub(crate) fn impaired_voters<'a>(
 /// Returns the alarms that a node reports.
 fn reported(view: &DescribeReplicaResponse) -> Vec<Finding> {
     let diagnostics = view.diagnostics().unwrap_or_default();
-    diagnostics.alarms.iter().map(described).collect()
-}
-
-fn described(alarm: &DescribedAlarm) -> Finding {
-    Finding::reported(FindingKind::from_code(&alarm.code), alarm.node_id, &alarm.message)
+    diagnostics.alarms.iter().map(Finding::reported).collect()
 }
 
 fn stalled_disk(view: &DescribeReplicaResponse) -> Option<Finding> {

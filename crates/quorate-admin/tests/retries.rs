@@ -37,7 +37,7 @@ async fn serve(listener: TcpListener, has_diagnostics: bool, mut edit: impl FnMu
     if has_diagnostics {
         view.unknown.push(
             ReplicaDiagnostics::TAG,
-            quorate_rpc::diagnostics::encode(Vec::new(), []).unwrap(),
+            quorate_rpc::diagnostics::encode(ReplicaDiagnostics::default()),
         );
     }
     loop {

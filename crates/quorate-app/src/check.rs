@@ -7,6 +7,7 @@ mod view;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::NodeId;
 use quorate_core::{Instant, OffsetAndEpoch};
 use quorate_driver::CommittedBatch;
 use quorate_wire::batch::{Batch, encode_data};
@@ -271,5 +272,5 @@ impl<'a, A: App> Copies<'a, A> {
 }
 
 fn no_alarm<A>(state: &State<A>) -> Result<()> {
-    state.deadlines.alarms().pop().map_or(Ok(()), |(_, message)| Err(message.into()))
+    state.deadlines.alarms(NodeId(0)).pop().map_or(Ok(()), |alarm| Err(alarm.message().into()))
 }

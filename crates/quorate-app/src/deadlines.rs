@@ -3,7 +3,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_core::alarms::AlarmKind;
+use quorate_core::NodeId;
+use quorate_core::alarms::{Alarm, AlarmKind};
 
 /// The time for which `on_deadline` may leave work, as it does with a backlog.
 const MAX_OVERDUE: Duration = Duration::from_secs(30);
@@ -30,24 +31,26 @@ impl Deadlines {
     }
 
     /// The active alarms, with their messages.
-    pub fn alarms(&self) -> Vec<(AlarmKind, String)> {
+    pub fn alarms(&self, node: NodeId) -> Vec<Alarm> {
         let inner = self.lock();
         let changed = inner.restored.as_ref().or(inner.tried.as_ref()).map(|evidence| {
-            let message = format!(
-                "{evidence}, so timers can be lost. Let the application restore all that \
-                 `next_deadline` uses, and restart no node without that fix"
-            );
-            (AlarmKind::DeadlineChanged, message)
+            let cause = format!(
+                "{evidence}, so timers can be lost",
+);
+            let step = "Let the application restore all that `next_deadline` uses, and restart no node \
+                 without that fix";
+            Alarm::new(AlarmKind::DeadlineChanged, node, cause, step)
         });
         let overdue = inner.overdue_since.map(|since| inner.time.saturating_sub(since));
         let overdue = overdue.filter(|time| *time >= MAX_OVERDUE).map(|time| {
-            let message = format!(
+            let cause = format!(
                 "`App::on_deadline` has left a deadline due for {} seconds, and each call costs a \
-                 synced record. Let it clear the deadlines up to `Context::time`, or handle more of \
-                 a backlog in each call",
-                time.as_secs()
-            );
-            (AlarmKind::DeadlineOverdue, message)
+                 synced record",
+                time.as_secs(),
+);
+            let step = "Let it clear the deadlines up to `Context::time`, or handle more of a backlog in \
+                 each call";
+            Alarm::new(AlarmKind::DeadlineOverdue, node, cause, step)
         });
         changed.into_iter().chain(overdue).collect()
     }

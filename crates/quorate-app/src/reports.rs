@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::alarms::{Alarm, AlarmKind};
 use quorate_core::{Epoch, Instant, NodeId, Offset};
 use quorate_wire::message::EnvelopeRequest;
 
@@ -38,8 +39,8 @@ type Wire = (String, (i32, u32, u32), Option<Digest>);
 pub struct Divergence {
     /// The end offset of the first state that differed.
     pub at: Offset,
-    /// The text of the alarm.
-    pub message: String,
+    /// The alarm `state-diverged`.
+    pub alarm: Alarm,
     /// The nodes that agree with each other and outnumber this one's side. Empty in a tie.
     pub majority: Vec<i32>,
     /// Like `majority`, but without the nodes that have since agreed with this one.
@@ -329,15 +330,18 @@ impl Inner {
                  directory and state away, and start it again"
             }
         };
-        let message = format!(
-            "the state of node {node} differs from that of nodes {:?} at offset {at}{}. {step}. \
-             Look for what makes `apply`, `load` or `digest` differ between nodes",
+        let cause = format!(
+            "the state of node {node} differs from that of nodes {:?} at offset {at}{}",
             &rivals[..rivals.len().min(8)],
-            since.unwrap_or_default()
+            since.unwrap_or_default(),
         );
+        let step = format!(
+            "{step}. Look for what makes `apply`, `load` or `digest` differ between nodes",
+        );
+        let alarm = Alarm::new(AlarmKind::StateDiverged, node, cause, step);
         let majority = if is_tie { Vec::new() } else { rivals };
         self.divergence =
-            Some(Divergence { at: Offset(at), message, rivals: majority.clone(), majority });
+            Some(Divergence { at: Offset(at), alarm, rivals: majority.clone(), majority });
     }
 }
 
@@ -413,7 +417,7 @@ mod tests {
         assert_eq!(tied, Some([true, true, false, false]));
         round(&[3]);
         assert_eq!(round(&[1, 2, 3, 4]), [false, true, false, false]);
-        assert!(nodes[1].divergence().unwrap().message.contains("at offset 40"));
+        assert!(nodes[1].divergence().unwrap().alarm.cause.contains("at offset 40"));
 
         // Node 3 is replaced with a copy of node 2.
         nodes[2].on_digest(Offset(40), Some(8));

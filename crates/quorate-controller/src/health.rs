@@ -12,11 +12,8 @@ mod shutdowns;
 
 use std::time::Duration;
 
-use quorate_core::alarms::AlarmKind;
 use quorate_metadata::{Metadata, PartitionId};
-use quorate_wire::message::{
-    ClusterHealth, DescribedAlarm, DescribedRejection as Rejection, PartitionCount,
-};
+use quorate_wire::message::{ClusterHealth, DescribedRejection as Rejection, PartitionCount};
 
 use self::census::Census;
 pub use self::in_log::describe_metadata;
@@ -112,10 +109,6 @@ fn add_broker(health: &mut ClusterHealth, id: i32, condition: Condition) {
     if list.len() < MAX_BROKERS {
         list.push(id);
     }
-}
-
-fn alarm(kind: AlarmKind, node: i32, message: String) -> DescribedAlarm {
-    DescribedAlarm { code: kind.code().to_owned(), node_id: node, message, ..Default::default() }
 }
 
 /// Returns `TOPIC-INDEX`.

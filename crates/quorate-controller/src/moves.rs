@@ -13,9 +13,11 @@ mod space;
 use std::collections::BTreeSet;
 
 use quorate_core::Instant;
-use quorate_core::alarms::AlarmKind;
+use quorate_core::NodeId;
+use quorate_core::alarms::{Alarm, AlarmKind};
 use quorate_maintenance::plans::{Kind, Memory, Stage, State, StoredPlan};
 use quorate_metadata::{Metadata, PartitionId};
+use quorate_rpc::diagnostics::describe_alarm;
 use quorate_wire::message::{DescribedAlarm, DescribedPlan};
 use quorate_wire::metadata::MetadataRecord;
 use tracing::error;
@@ -160,10 +162,9 @@ impl Balancer {
     }
 
     pub(crate) fn alarm(&self) -> Option<DescribedAlarm> {
-        let mut alarm = DescribedAlarm::default();
-        alarm.message = self.executor.as_ref()?.alarm()?.to_owned();
-        (alarm.code, alarm.node_id) = (AlarmKind::HarmfulMove.code().to_owned(), -1);
-        Some(alarm)
+        let cause = self.executor.as_ref()?.alarm()?;
+        let step = "Remove the cause, or bring the old replicas back in sync";
+        Some(describe_alarm(Alarm::new(AlarmKind::HarmfulMove, NodeId(-1), cause, step)))
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {

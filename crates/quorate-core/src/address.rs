@@ -13,7 +13,7 @@
 use alloc::collections::BTreeMap;
 use alloc::format;
 
-use crate::alarms::AlarmKind;
+use crate::alarms::{Alarm, AlarmKind};
 use crate::ids::{Endpoint, Instant, NodeId, ReplicaKey};
 use crate::outbox::Context;
 use crate::replica::Replica;
@@ -135,12 +135,15 @@ impl Replica {
             advertised.or(voters.endpoint(*id, listener)) == Some(address)
         });
         if let Some(other) = other {
-            let message = format!(
-                "leader {me} advertises {address}, which is also the address of voter {other}, and \
-                 keeps its recorded address. Give each voter its own {}",
-                term("advertised.listeners", "advertised address")
+            let cause = format!(
+                "leader {me} advertises {address}, which is also the address of voter {other}, \
+                 and keeps its recorded address",
             );
-            self.raise(cx.now, AlarmKind::WrongAddress, me, message);
+            let step = format!(
+                "Give each voter its own {}",
+                term("advertised.listeners", "advertised address"),
+            );
+            self.raise(cx.now, Alarm::new(AlarmKind::WrongAddress, me, cause, step));
         } else if self.check_change(false).is_ok() {
             self.append_voters(cx, None, voters.with_updated(me, self.config.voter()));
         }

@@ -29,27 +29,39 @@ pub struct Alarm {
     pub kind: AlarmKind,
     /// The affected node, which need not be the reporting one.
     pub node: NodeId,
-    /// The evidence, in one sentence. Any further sentences give the next step.
-    pub message: String,
+    /// The evidence.
+    pub cause: String,
+    /// The next step for an operator. It is empty if the kind or the node's log has that.
+    pub step: String,
 }
 
 impl Alarm {
-    /// Creates an alarm about a condition that the replica cannot see.
-    pub fn new(kind: AlarmKind, node: NodeId, message: String) -> Alarm {
-        Alarm { kind, node, message }
+    /// The text between the cause and the step in a [message](Alarm::message).
+    pub const SEPARATOR: &str = ". ";
+
+    /// Creates an alarm.
+    pub fn new(
+        kind: AlarmKind,
+        node: NodeId,
+        cause: impl Into<String>,
+        step: impl Into<String>,
+    ) -> Alarm {
+        Alarm { kind, node, cause: cause.into(), step: step.into() }
     }
 
-    /// Splits a [`message`](Alarm::message) into the evidence and the next step, if it has one.
-    /// DescribeReplica carries both in one string, so every release must keep this layout.
-    pub fn split(message: &str) -> Option<(&str, &str)> {
-        message.split_once(". ")
+    /// The cause and the step as one text.
+    pub fn message(&self) -> String {
+        if self.step.is_empty() {
+            return self.cause.clone();
+        }
+        [self.cause.as_str(), Alarm::SEPARATOR, &self.step].concat()
     }
 }
 
-/// Recent incidents, each with its expiry time and message.
+/// Recent incidents, each with its expiry time.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub(crate) struct Incidents {
-    recent: BTreeMap<(AlarmKind, NodeId), (Instant, String)>,
+    recent: BTreeMap<(AlarmKind, NodeId), (Instant, Alarm)>,
     /// The log end, and the time at which a candidate outside the static list first reached it.
     outrun_since: Option<(OffsetAndEpoch, Instant)>,
 }
@@ -58,70 +70,73 @@ impl Replica {
     /// Returns the active alarms.
     pub fn alarms(&self, now: Instant) -> Vec<Alarm> {
         let mut alarms = Vec::new();
-        let mut add = |kind, node, message| alarms.push(Alarm { kind, node, message });
         let me = self.config.node;
         let two_histories = self.two_histories_alarm();
-        for ((kind, node), (until, message)) in &self.incidents.recent {
+        for ((kind, node), (until, alarm)) in &self.incidents.recent {
             let is_resolved = *kind == AlarmKind::ElectionBlocked && self.has_live_leader()
                 || (*kind, *node) == (AlarmKind::RetiredVoter, me) && self.retirement.is_retired
                 || *kind == AlarmKind::TwoHistories && two_histories.is_some();
             if now < *until && !is_resolved {
-                add(*kind, *node, message.clone());
+                alarms.push(alarm.clone());
             }
         }
         if self.retirement.is_retired {
-            add(AlarmKind::RetiredVoter, me, crate::retired::own_retirement(me));
+            alarms.push(crate::retired::own_retirement(me));
         }
-        if let Some(message) = self.list_change_alarm() {
-            add(AlarmKind::ChangedVoterList, me, message);
-        }
+        alarms.extend(self.list_change_alarm());
         if let Some(fault) = self.integrity_fault.as_ref().filter(|_| !self.refuses_leader()) {
-            add(AlarmKind::IntegrityFault, me, format!("node {me}: {fault}"));
+            let cause = format!("node {me}: {fault}");
+            alarms.push(Alarm::new(AlarmKind::IntegrityFault, me, cause, ""));
         }
-        if let Some((node, message)) = two_histories {
-            add(AlarmKind::TwoHistories, node, message);
-        }
+        alarms.extend(two_histories);
         if let Some(status) = self.repair_status() {
-            add(AlarmKind::UnderRepair, me, format!("node {me} is {status}"));
+            let cause = format!("node {me} is {status}");
+            alarms.push(Alarm::new(AlarmKind::UnderRepair, me, cause, ""));
         }
         if !self.config.campaigns && self.is_voter() {
-            let message = format!(
+            let cause = format!(
                 "voter {me} has {}: one failure can stop the quorum, because the other voters may \
                  be unable to win while this one has the longest log",
                 never_campaigns()
             );
-            add(AlarmKind::NeverCampaigns, me, message);
+            alarms.push(Alarm::new(AlarmKind::NeverCampaigns, me, cause, ""));
         }
         if self.config.auto_join && self.removed_at.is_some() && !self.is_voter() {
-            let message = format!(
-                "node {me} was removed from the voters and does not join again, although {} is \
-                 true. To make it a voter, {}; otherwise stop it",
-                term("controller.quorum.auto.join.enable", "`Config::auto_join`"),
+            let cause = format!(
+                "node {me} was removed from the voters and does not join again, although {} is true",
+                term("controller.quorum.auto.join.enable", "`Config::auto_join`")
+            );
+            let step = format!(
+                "To make it a voter, {}; otherwise stop it",
                 term(format!("run `quorate quorum add {me}`"), "call `add_voter`".into())
             );
-            add(AlarmKind::RemovedVoter, me, message);
+            alarms.push(Alarm::new(AlarmKind::RemovedVoter, me, cause, step));
         }
         let is_overdue = |since| now.since(since) >= self.config.election_timeout * 2;
         if self.awaits_bootstrap()
             && self.is_voter()
             && self.leaderless_since.is_some_and(is_overdue)
         {
-            let message = format!(
+            let cause = format!(
                 "voter {me} has an empty log and does not campaign until a bootstrap server \
-                 responds, because it could start a second quorum. Check {} and the network",
-                term("controller.quorum.bootstrap.servers", "its peers")
+                 responds, because it could start a second quorum"
             );
-            add(AlarmKind::AwaitingBootstrap, me, message);
+            let servers = term("controller.quorum.bootstrap.servers", "its peers");
+            let step = format!("Check {servers} and the network");
+            alarms.push(Alarm::new(AlarmKind::AwaitingBootstrap, me, cause, step));
         }
         let listener = &self.config.default_listener;
         for (id, voter) in self.voters.voters().iter() {
             if id != me && !voter.endpoints.contains_key(listener) {
-                let message = format!(
+                let cause = format!(
                     "voter {id} has no endpoint for the listener {listener}, so node {me} cannot \
-                     request its vote. Use the same {}",
-                    term("controller.listener.names on all controllers", "listener on all nodes")
+                     request its vote"
                 );
-                add(AlarmKind::MissingListener, id, message);
+                let step = term(
+                    "Use the same controller.listener.names on all controllers",
+                    "Use the same listener on all nodes",
+                );
+                alarms.push(Alarm::new(AlarmKind::MissingListener, id, cause, step));
             }
         }
         if let Role::Leader(leader) = &self.role {
@@ -133,20 +148,21 @@ impl Replica {
     fn stuck_voters(&self, now: Instant, leader: &Leader) -> impl Iterator<Item = Alarm> {
         let stuck = leader.stuck_voters(self.liveness_window(now), self.config.fetch_timeout);
         stuck.map(move |(node, offset, since)| {
-            let message = format!(
-                "voter {node} has been stuck at offset {offset} for {} s; the leader's log ends at \
-                 {}, and the last commit was {} s ago. Check the logs of both nodes and the \
-                 network between them",
+            let cause = format!(
+                "voter {node} has been stuck at offset {offset} for {} s; the leader's log ends \
+                 at {}, and the last commit was {} s ago",
                 now.since(since).as_secs(),
                 self.log.end(),
                 now.since(leader.committed_at).as_secs(),
             );
-            Alarm { kind: AlarmKind::StuckVoter, node, message }
+            let step = "Check the logs of both nodes and the network between them";
+            Alarm::new(AlarmKind::StuckVoter, node, cause, step)
         })
     }
 
     /// Records an incident, which stays an alarm until it expires.
-    pub(crate) fn raise(&mut self, now: Instant, kind: AlarmKind, node: NodeId, message: String) {
+    pub(crate) fn raise(&mut self, now: Instant, alarm: Alarm) {
+        let Alarm { kind, node, .. } = alarm;
         let lifetime = match kind {
             // These can mean lost records, and may happen only once.
             AlarmKind::ConflictingLeader | AlarmKind::EmptyLogVote => Duration::from_secs(600),
@@ -156,7 +172,7 @@ impl Replica {
         let incidents = &mut self.incidents.recent;
         incidents.retain(|key, (until, _)| now < *until && *key != (kind, node));
         if incidents.keys().filter(|key| key.0 == kind).count() < MAX_INCIDENTS_OF_A_KIND {
-            incidents.insert((kind, node), (now + lifetime, message));
+            incidents.insert((kind, node), (now + lifetime, alarm));
         }
     }
 
@@ -170,31 +186,35 @@ impl Replica {
             && ours.offset == Offset::ZERO
             && theirs.offset > ours.offset
         {
-            let message = format!(
+            let cause = format!(
                 "node {me} voted with an empty log for node {candidate}, whose log ends at \
-                 {theirs}. This is harmless on its first start, but if it was reformatted, \
-                 committed records may be lost. Back up any stopped voter before you start it. A \
+                 {theirs}",
+            );
+            let step = format!(
+                "This is harmless on its first start, but if it was reformatted, committed \
+                 records may be lost. Back up any stopped voter before you start it. A \
                  replacement disk needs {}",
                 term(
                     "--no-initial-controllers (in a static quorum, --repair; in a program, \
                      Format::joining)",
                     "`Format::joining`"
-                )
+                ),
             );
-            self.raise(now, AlarmKind::EmptyLogVote, me, message);
+            self.raise(now, Alarm::new(AlarmKind::EmptyLogVote, me, cause, step));
         }
         let is_outsider = self.is_unlisted(candidate) && !self.list_admits(request);
         if is_outsider && theirs >= ours && !self.has_live_leader() {
             self.audit_outsider(now, candidate);
         }
         if !self.config.campaigns && theirs < ours && !self.has_live_leader() {
-            let message = format!(
+            let cause = format!(
                 "voter {me} cannot vote for node {candidate}, whose log is shorter ({theirs} \
-                 against {ours}), and does not campaign because of {}. Start the previous leader, \
-                 or restart node {me} without that setting",
-                never_campaigns()
+                 against {ours}), and does not campaign because of {}",
+                never_campaigns(),
             );
-            self.raise(now, AlarmKind::ElectionBlocked, me, message);
+            let step =
+                format!("Start the previous leader, or restart node {me} without that setting");
+            self.raise(now, Alarm::new(AlarmKind::ElectionBlocked, me, cause, step));
         }
     }
 
@@ -204,14 +224,17 @@ impl Replica {
         self.incidents.outrun_since.take_if(|(at, _)| *at != end);
         let (_, since) = *self.incidents.outrun_since.get_or_insert((end, now));
         if now.since(since) >= self.config.fetch_timeout + self.config.election_timeout {
-            let message = format!(
-                "voter {me} has no leader, and does not vote for node {candidate}, which is not in \
-                 its {}. Start the stopped voters, and check the network. If a voter is gone or \
-                 under repair, and the lists differ only by node {candidate}, restart node {me} \
-                 with the longer list",
-                term("controller.quorum.voters", "`Config::static_voters`")
+            let cause = format!(
+                "voter {me} has no leader, and does not vote for node {candidate}, which is not \
+                 in its {}",
+                term("controller.quorum.voters", "`Config::static_voters`"),
             );
-            self.raise(now, AlarmKind::ElectionBlocked, me, message);
+            let step = format!(
+                "Start the stopped voters, and check the network. If a voter is gone or under \
+                 repair, and the lists differ only by node {candidate}, restart node {me} with \
+                 the longer list",
+            );
+            self.raise(now, Alarm::new(AlarmKind::ElectionBlocked, me, cause, step));
         }
     }
 
@@ -221,25 +244,28 @@ impl Replica {
         if let Some(ReplicaKey { id, .. }) = recipient
             && id != me
         {
-            let message = format!(
+            let cause = format!(
                 "node {me} receives requests for voter {id}, so it listens at that voter's \
-                 recorded address. Restart the voters at their recorded addresses, then move one \
-                 at a time. If voter {id} is gone for good, remove it {}",
-                term("from the voters", "with `remove_voter`")
+                 recorded address",
             );
-            self.raise(now, AlarmKind::WrongAddress, id, message);
+            let step = format!(
+                "Restart the voters at their recorded addresses, then move one at a time. If \
+                 voter {id} is gone for good, remove it {}",
+                term("from the voters", "with `remove_voter`"),
+            );
+            self.raise(now, Alarm::new(AlarmKind::WrongAddress, id, cause, step));
         }
     }
 
     pub(crate) fn raise_conflicting_leader(&mut self, now: Instant, epoch: Epoch, other: NodeId) {
         let Some(known) = self.leader() else { return };
-        let message = format!(
+        let cause = format!(
             "node {} knows node {known} as the leader of epoch {epoch}, but a peer names node \
-             {other}: two quorums may be using this cluster id. Run `quorate quorum describe` \
-             with the addresses of both",
-            self.config.node
+             {other}: two quorums may be using this cluster id",
+            self.config.node,
         );
-        self.raise(now, AlarmKind::ConflictingLeader, other, message);
+        let step = "Run `quorate quorum describe` with the addresses of both";
+        self.raise(now, Alarm::new(AlarmKind::ConflictingLeader, other, cause, step));
     }
 
     pub(crate) fn raise_cluster_id_mismatch(&mut self, now: Instant, peer: NodeId) {
@@ -249,13 +275,13 @@ impl Replica {
             Err(_) => self.voters.voters().endpoint(peer, &self.config.default_listener),
         };
         let address = endpoint.map_or("the leader's address".into(), ToString::to_string);
-        let message = format!(
+        let cause = format!(
             "the cluster ids of node {me} and the node at {address} differ \
-             (INCONSISTENT_CLUSTER_ID). Check the address, and compare cluster.id in both nodes' \
-             meta.properties"
+             (INCONSISTENT_CLUSTER_ID)",
         );
+        let step = "Check the address, and compare cluster.id in both nodes' meta.properties";
         let node = if peer.is_replica() { peer } else { me };
-        self.raise(now, AlarmKind::ClusterIdMismatch, node, message);
+        self.raise(now, Alarm::new(AlarmKind::ClusterIdMismatch, node, cause, step));
     }
 
     fn has_live_leader(&self) -> bool {

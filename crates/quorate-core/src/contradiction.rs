@@ -5,7 +5,6 @@
 
 mod alarm;
 
-use crate::alarms::AlarmKind;
 use crate::guard::Permission;
 use crate::ids::{Endpoint, Endpoints, NodeId, Offset, OffsetAndEpoch};
 use crate::io::{IntegrityFault, Write};
@@ -145,8 +144,7 @@ impl Replica {
 
     /// Treats a foreign leader as silent, and campaigns without waiting for the fetch timeout.
     fn go_on(&mut self, cx: &mut Context<'_>, fault: IntegrityFault) {
-        let message = self.describe_foreign_leader(&fault);
-        self.raise(cx.now, AlarmKind::TwoHistories, fault.leader, message);
+        self.raise(cx.now, self.describe_foreign_leader(&fault));
         if fault.epoch < self.epoch {
             self.dispute.refusal = None;
             return;

@@ -11,7 +11,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::ToString;
 
-use crate::alarms::AlarmKind;
+use crate::alarms::{Alarm, AlarmKind};
 use crate::config::Config;
 use crate::ids::{Endpoints, Instant, NodeId, Offset, ReplicaKey};
 use crate::message::{ControlRecord, ErrorCode, FetchRequest, ReceivedBatch};
@@ -150,12 +150,14 @@ impl Replica {
             let endpoint = endpoints.get(&self.config.default_listener);
             endpoint.map_or("another listener".into(), ToString::to_string)
         });
-        let message = format!(
-            "two processes use one directory id: voter {} runs at {owner} and at {copy}. The \
-             leader ignores the one at {copy} while the other is alive. Stop the copy",
-            request.replica
+        let cause = format!(
+            "two processes use one directory id: voter {} runs at {owner} and at {copy}",
+            request.replica,
         );
-        self.raise(now, AlarmKind::DuplicateDirectory, id, message);
+        let step = format!(
+            "The leader ignores the one at {copy} while the other is alive. Stop the copy",
+        );
+        self.raise(now, Alarm::new(AlarmKind::DuplicateDirectory, id, cause, step));
         Err(ErrorCode::DUPLICATE_VOTER)
     }
 
@@ -190,24 +192,20 @@ impl Replica {
     }
 
     fn raise_duplicate_node_id(&mut self, now: Instant, other: ReplicaKey) {
-        let message = format!(
-            "two processes use node id {}; one of them is {other}. Stop the new node and give it \
-             an unused {}",
-            other.id,
-            term("node.id", "id")
-        );
-        self.raise(now, AlarmKind::DuplicateNodeId, other.id, message);
+        let cause = format!("two processes use node id {}; one of them is {other}", other.id);
+        let step = format!("Stop the new node and give it an unused {}", term("node.id", "id"));
+        self.raise(now, Alarm::new(AlarmKind::DuplicateNodeId, other.id, cause, step));
     }
 
     /// Raises an alarm because the leader seems to reject Fetches for using its own node id.
     pub(crate) fn raise_leader_has_own_id(&mut self, now: Instant) {
         let me = self.config.node;
-        let message = format!(
+        let cause = format!(
             "the leader rejects the fetches of node {me}, probably because two processes use node \
-             id {me}. Stop the new node and give it an unused {}",
-            term("node.id", "id")
+             id {me}",
         );
-        self.raise(now, AlarmKind::DuplicateNodeId, me, message);
+        let step = format!("Stop the new node and give it an unused {}", term("node.id", "id"));
+        self.raise(now, Alarm::new(AlarmKind::DuplicateNodeId, me, cause, step));
     }
 
     /// Counts a Fetch below the offset that the voter had acknowledged.
@@ -218,11 +216,12 @@ impl Replica {
         let (last, count) = regressions.entry(voter.id).or_default();
         (*last, *count) = (now, count.saturating_add(1));
         if *count >= REGRESSIONS_OF_A_COPY {
-            let message = format!(
+            let cause = format!(
                 "the offset of voter {voter} keeps going back: probably two processes use one \
-                 directory id or node id. Both count towards commits, so stop the copy now"
+                 directory id or node id",
             );
-            self.raise(now, AlarmKind::DuplicateDirectory, voter.id, message);
+            let step = "Both count towards commits, so stop the copy now";
+            self.raise(now, Alarm::new(AlarmKind::DuplicateDirectory, voter.id, cause, step));
         }
     }
 }

@@ -32,9 +32,6 @@ use crate::wording::term;
 /// A fetch offset beyond any log, to which a leader responds with its log end as the divergence.
 pub const PROBE_OFFSET: Offset = Offset(i64::MAX);
 
-/// The words by which tools recognize the alarm of an empty voter that waits for the others.
-pub const EMPTY_VOTER: &str = "empty and not voting";
-
 /// A leader serves this replica id, but does not count its fetch offset.
 pub(crate) const ANONYMOUS: ReplicaKey = ReplicaKey { id: NodeId(-1), directory: None };
 

@@ -15,7 +15,7 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 
-use crate::alarms::AlarmKind;
+use crate::alarms::{Alarm, AlarmKind};
 use crate::ids::{Endpoint, Epoch, Instant, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
 use crate::io::Write;
 use crate::message::{
@@ -125,19 +125,16 @@ impl Replica {
             if knows_epoch && self.voters.voters().find(sender.id).is_some() {
                 self.retirement.displaced.insert(sender.id);
             }
-            let message = match is_older {
-                true => self.older_log(sender),
-                false => self.other_side(sender.id),
-            };
-            self.raise(now, AlarmKind::RetiredVoter, sender.id, message);
+            let alarm = if is_older { self.older_log(sender) } else { self.other_side(sender.id) };
+            self.raise(now, alarm);
         } else if self.voters.voters().contains(&sender) {
             self.retirement.displaced.remove(&sender.id);
         }
         is_rejected
     }
 
-    /// The alarm text for a retired sender, which may be a broker with partitions to preserve.
-    fn older_log(&self, sender: ReplicaKey) -> String {
+    /// The alarm for a retired sender, which may be a broker with partitions to preserve.
+    fn older_log(&self, sender: ReplicaKey) -> Alarm {
         let (me, id) = (self.config.node, sender.id);
         let (log, page) = (term("metadata log", "log"), page());
         let which = match self.voters.voters().find(id) {
@@ -147,20 +144,25 @@ impl Replica {
                 "To use it again, start it with an empty directory and state",
             )),
         };
-        format!(
-            "node {me} rejects node {sender}, whose {log} is from before the quorum was \
-             recovered. Stop it, and keep its directories. {which}. See {page}"
-        )
+        let cause = format!(
+            "node {me} rejects node {sender}, whose {log} is from before the quorum was recovered",
+        );
+        let step = format!("Stop it, and keep its directories. {which}. See {page}");
+        Alarm::new(AlarmKind::RetiredVoter, id, cause, step)
     }
 
     /// Both nodes raise this alarm about each other, so it must not blame either.
-    fn other_side(&self, peer: NodeId) -> String {
-        format!(
+    fn other_side(&self, peer: NodeId) -> Alarm {
+        let cause = format!(
             "node {} and node {peer} are from different sides of a recovery, or have different \
-             plans. Keep the side that has the new leader running, and all directories. See {}",
+             plans",
             self.config.node,
-            page()
-        )
+        );
+        let step = format!(
+            "Keep the side that has the new leader running, and all directories. See {}",
+            page(),
+        );
+        Alarm::new(AlarmKind::RetiredVoter, peer, cause, step)
     }
 
     /// Whether a peer names a voter `key` that is missing from this voter's dynamic voter set.
@@ -246,8 +248,7 @@ impl Replica {
         }
         if self.may_be_newer_side(kind) {
             if from.is_replica() {
-                let message = self.other_side(from);
-                self.raise(cx.now, AlarmKind::RetiredVoter, from, message);
+                self.raise(cx.now, self.other_side(from));
             }
             // The other roles find out when they fetch. A leader never fetches. Neither does a
             // candidate that a voter without pre-vote sends from one election into the next.
@@ -311,13 +312,13 @@ impl Replica {
 
     fn raise_recovered_copy(&mut self, now: Instant) {
         let me = self.config.node;
-        let message = format!(
-            "node {me} has heard from a recovered copy of its cluster. If the copy replaces this \
-             node's quorum, stop this node and keep its directories. If it is a rehearsal, stop or \
-             isolate the copy. See {}",
-            page()
+        let cause = format!("node {me} has heard from a recovered copy of its cluster");
+        let step = format!(
+            "If the copy replaces this node's quorum, stop this node and keep its directories. If \
+             it is a rehearsal, stop or isolate the copy. See {}",
+            page(),
         );
-        self.raise(now, AlarmKind::RetiredVoter, me, message);
+        self.raise(now, Alarm::new(AlarmKind::RetiredVoter, me, cause, step));
     }
 
     /// Whether this replica has learned that a recovery has replaced its quorum. An alarm with its
@@ -327,10 +328,12 @@ impl Replica {
     }
 }
 
-pub(crate) fn own_retirement(me: NodeId) -> String {
-    format!(
-        "node {me} is retired: a recovery or restore has replaced its quorum. Stop this node, and \
-         keep its directories. To reuse it, or to abandon the recovery, see {}",
-        page()
-    )
+pub(crate) fn own_retirement(me: NodeId) -> Alarm {
+    let cause = format!("node {me} is retired: a recovery or restore has replaced its quorum");
+    let step = format!(
+        "Stop this node, and keep its directories. To reuse it, or to abandon the recovery, see \
+         {}",
+        page(),
+    );
+    Alarm::new(AlarmKind::RetiredVoter, me, cause, step)
 }

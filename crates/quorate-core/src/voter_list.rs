@@ -15,6 +15,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use crate::alarms::{Alarm, AlarmKind};
 use crate::guard::Permission;
 use crate::ids::{Epoch, NodeId, Offset, OffsetAndEpoch};
 use crate::io::ElectionState;
@@ -312,7 +313,7 @@ impl Replica {
     }
 
     /// The alarm text, if a `controller.quorum.voters` edit blocks following or being elected.
-    pub(crate) fn list_change_alarm(&self) -> Option<String> {
+    pub(crate) fn list_change_alarm(&self) -> Option<Alarm> {
         let change = self.list_change.as_ref()?;
         let me = self.config.node;
         let changed = format!(
@@ -323,23 +324,35 @@ impl Replica {
         );
         let is_blocked = change.failed_rounds == FAILED_ROUNDS && self.leading_epoch().is_none();
         match change.refusal {
-            Some((leader, reason)) => Some(format!(
-                "{changed}, and the log of leader {leader} {reason}, so node {me} keeps its log, \
-                 which ends at {}, and does not follow. Do not wipe node {me}: it may have the \
-                 only copy of the metadata. See \"Change a static voter list\" in \
-                 docs/operating/voters.md",
-                self.log.end_and_epoch()
-            )),
-            None if change.can_fork && is_blocked => Some(format!(
-                "{changed}, and node {me} does not ask new voters that have records to elect it, \
-                 because they could have another history. Start all voters, or restore the \
-                 previous list"
-            )),
-            None if change.is_growth && is_blocked => Some(format!(
-                "{changed}, and the first leader under the new list needs a majority of the \
-                 previous voters, and must be one of them. Start all previous voters. If one is \
-                 gone for good and has never led under the new list, restore the previous list"
-            )),
+            Some((leader, reason)) => {
+                let cause = format!(
+                    "{changed}, and the log of leader {leader} {reason}, so node {me} keeps its \
+                     log, which ends at {}, and does not follow",
+                    self.log.end_and_epoch(),
+                );
+                let step = format!(
+                    "Do not wipe node {me}: it may have the only copy of the metadata. See \
+                     \"Change a static voter list\" in docs/operating/voters.md",
+                );
+                Some(Alarm::new(AlarmKind::ChangedVoterList, me, cause, step))
+            }
+            None if change.can_fork && is_blocked => {
+                let cause = format!(
+                    "{changed}, and node {me} does not ask new voters that have records to elect \
+                     it, because they could have another history",
+                );
+                let step = "Start all voters, or restore the previous list";
+                Some(Alarm::new(AlarmKind::ChangedVoterList, me, cause, step))
+            }
+            None if change.is_growth && is_blocked => {
+                let cause = format!(
+                    "{changed}, and the first leader under the new list needs a majority of the \
+                     previous voters, and must be one of them",
+                );
+                let step = "Start all previous voters. If one is gone for good and has never led under \
+                     the new list, restore the previous list";
+                Some(Alarm::new(AlarmKind::ChangedVoterList, me, cause, step))
+            }
             None => None,
         }
     }

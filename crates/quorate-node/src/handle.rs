@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::alarms::AlarmKind;
+use quorate_core::alarms::Alarm;
 use quorate_core::io::Snapshot;
 use quorate_core::message::{QuorumDescription, ReplicaDescription};
 use quorate_core::transfer::{TransferError, Transferred};
@@ -33,8 +33,8 @@ pub(crate) enum Command {
     Snapshot(oneshot::Sender<Result<Snapshot, NotTaken>>),
     StorageHealth(oneshot::Sender<StorageHealth>),
     Statistics(oneshot::Sender<NodeStatistics>),
-    AppReport { alarms: Vec<(AlarmKind, String)>, reply: oneshot::Sender<AppView> },
-    Rival(Option<String>),
+    AppReport { alarms: Vec<Alarm>, reply: oneshot::Sender<AppView> },
+    Rival(Option<Alarm>),
     WakeService,
     Shutdown,
 }
@@ -82,7 +82,7 @@ impl Handle {
     }
 
     /// Sets the alarms about the application. Returns `None` once the node has stopped.
-    pub(crate) async fn on_app_report(&self, alarms: Vec<(AlarmKind, String)>) -> Option<AppView> {
+    pub(crate) async fn on_app_report(&self, alarms: Vec<Alarm>) -> Option<AppView> {
         let (reply, view) = oneshot::channel();
         self.commands.send(Command::AppReport { alarms, reply }).await.ok()?;
         view.await.ok()

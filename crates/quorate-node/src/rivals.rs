@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use quorate_admin::Connection;
 use quorate_core::Endpoint;
+use quorate_core::NodeId;
+use quorate_core::alarms::{Alarm, AlarmKind};
 use quorate_core::config::Config;
 use quorate_core::retired::RECOVERY_OFFSET_MARGIN;
 use quorate_network::Connector;
@@ -41,16 +43,18 @@ impl Rivals {
             let views = self.describe_peers().join_all().await;
             // Read this last, because a peer may have joined and become the leader meanwhile.
             let own = sole_voter(&handle).await;
-            let message = own.as_ref().and_then(|own| {
+            let alarm = own.as_ref().and_then(|own| {
                 let (at, rival) = views.iter().flatten().find(|(_, view)| is_rival(own, view))?;
-                Some(format!(
-                    "node {} and node {} at {at} lead separate recoveries of one cluster. Keep the \
-                     one that clients have used. Stop the other, move its directory and any other \
-                     state aside, and let it join with an empty directory",
-                    own.node_id, rival.node_id
-                ))
+                let cause = format!(
+                    "node {} and node {} at {at} lead separate recoveries of one cluster",
+                    own.node_id,
+                    rival.node_id,
+);
+let step = "Keep the one that clients have used. Stop the other, move its directory and \
+                     any other state aside, and let it join with an empty directory";
+Some(Alarm::new(AlarmKind::TwoHistories, NodeId(own.node_id), cause, step))
             });
-            if handle.commands.send(Command::Rival(message)).await.is_err() || own.is_none() {
+            if handle.commands.send(Command::Rival(alarm)).await.is_err() || own.is_none() {
                 return;
             }
             tokio::time::sleep(INTERVAL).await;

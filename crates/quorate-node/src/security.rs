@@ -2,26 +2,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::time::Duration;
 
-use bytes::Bytes;
-use quorate_core::alarms::AlarmKind;
+use quorate_core::alarms::{Alarm, AlarmKind};
 use quorate_core::{ListenerName, NodeId};
 use quorate_network::{Connector, ListenerConfig, ListenerSecurity, Peers};
-use quorate_rpc::diagnostics;
+use quorate_rpc::diagnostics::describe_alarm;
 use quorate_storage::fs::FileSystem;
-use quorate_wire::message::SharedSettings;
+use quorate_wire::message::{ReplicaDiagnostics, SharedSettings};
 
 use crate::raw::NodeBuilder;
-
-/// Keeps an alarm within the limit of a string on the wire.
-const MAX_PROBLEM_CHARS: usize = 2000;
 
 /// The default is PLAINTEXT everywhere.
 #[derive(Default)]
 pub(crate) struct Security {
     pub(crate) connector: Connector,
     /// See [`NodeBuilder::weak_security`].
-    weakness: Option<String>,
+    weakness: Option<Alarm>,
     /// See [`NodeBuilder::shared_settings`].
     settings: Option<SharedSettings>,
     listeners: BTreeMap<ListenerName, ListenerSecurity>,
@@ -34,36 +31,30 @@ impl Security {
 
     /// Adds the diagnostics that are only for clients that may describe the cluster. The HTTP pages
     /// need no login, so they lack these.
-    pub(crate) fn describe(&self, encoded: &mut [Bytes], node: NodeId) {
-        let [encoded] = encoded else { return };
-        if let Some(message) = self.weakness.clone() {
-            diagnostics::add_alarm(encoded, AlarmKind::WeakSecurity, node, message);
-        }
-        if let Some(message) = self.revocation_alarm(node) {
-            diagnostics::add_alarm(encoded, AlarmKind::RevocationList, node, message);
-        }
-        if let Some(settings) = self.settings.clone() {
-            diagnostics::add_settings(encoded, settings);
-        }
+    pub(crate) fn describe(&self, diagnostics: &mut ReplicaDiagnostics, node: NodeId) {
+        let alarms = self.weakness.clone().into_iter().chain(self.revocation_alarm(node));
+        diagnostics.alarms.extend(alarms.map(describe_alarm));
+        diagnostics.settings.clone_from(&self.settings);
     }
 
-    /// Adds the free disk space and the state of the certificates, which need no login.
-    pub(crate) fn add_resources(&self, encoded: &mut [Bytes], free_bytes: Option<u64>) {
-        let [encoded] = encoded else { return };
+    /// The time until the first certificate expires that is due for renewal.
+    pub(crate) fn certificate_time_left(&self) -> Option<Duration> {
         let inbound = self.listeners.values().filter_map(ListenerSecurity::certificate_time_left);
-        let time_left = inbound.chain(self.connector.certificate_time_left()).min();
-        diagnostics::add_resources(encoded, free_bytes, time_left);
+        inbound.chain(self.connector.certificate_time_left()).min()
     }
 
-    fn revocation_alarm(&self, node: NodeId) -> Option<String> {
+    fn revocation_alarm(&self, node: NodeId) -> Option<Alarm> {
         let inbound = self.listeners.values().flat_map(ListenerSecurity::revocation_problems);
         let mut problems = Vec::from_iter(inbound.chain(self.connector.revocation_problems()));
         let mut seen = BTreeSet::new();
         problems.retain(|problem| seen.insert(problem.clone()));
-        let text: String = problems.join("; also ").chars().take(MAX_PROBLEM_CHARS).collect();
+        if problems.is_empty() {
+            return None;
+        }
+        let cause = format!("node {node}: {}", problems.join("; also "));
         let step =
             "Correct the lists, which apply without a restart; see docs/operating/certificates.md";
-        (!text.is_empty()).then(|| format!("node {node}: {text}. {step}"))
+        Some(Alarm::new(AlarmKind::RevocationList, node, cause, step))
     }
 
     /// Rejects a misspelt listener name, which would leave the real listener open.
@@ -94,9 +85,9 @@ impl<F: FileSystem> NodeBuilder<F> {
         self
     }
 
-    /// Sets the message of the alarm `weak-security`.
-    pub fn weak_security(mut self, message: Option<String>) -> Self {
-        self.security.weakness = message;
+    /// Sets the alarm `weak-security`.
+    pub fn weak_security(mut self, alarm: Option<Alarm>) -> Self {
+        self.security.weakness = alarm;
         self
     }
 
@@ -107,13 +98,9 @@ impl<F: FileSystem> NodeBuilder<F> {
     }
 }
 
-/// Adds the links to the diagnostics of a DescribeReplica response, and an alarm if a peer rejects
-/// this node.
-pub(crate) fn add_alarm(encoded: &mut [Bytes], node: NodeId, peers: &Peers) {
-    let [encoded] = encoded else { return };
-    diagnostics::add_links(encoded, peers.links());
-    if let Some((_, reason)) = peers.authentication_failures().first() {
-        let message = format!("node {node} cannot authenticate with {reason}");
-        diagnostics::add_alarm(encoded, AlarmKind::AuthenticationFailed, node, message);
-    }
+/// The alarm about a peer that rejects this node.
+pub(crate) fn authentication_alarm(node: NodeId, peers: &Peers) -> Option<Alarm> {
+    let (_, reason) = peers.authentication_failures().into_iter().next()?;
+    let cause = format!("node {node} cannot authenticate with {reason}");
+    Some(Alarm::new(AlarmKind::AuthenticationFailed, node, cause, ""))
 }

@@ -1,85 +1,101 @@
 //! A node's alarms and leader history, in a tagged field of the DescribeReplica response.
 //!
-//! The driver encodes the field and passes it beside the response, like the records of a Fetch.
-
-use std::time::Duration;
+//! The driver and the node each fill in their part of a [`ReplicaDiagnostics`]. It is encoded once,
+//! and travels beside the response like the records of a Fetch.
 
 use bytes::{Bytes, BytesMut};
-use quorate_core::alarms::{Alarm, AlarmKind};
-use quorate_core::{Epoch, NodeId};
+use quorate_core::alarms::Alarm;
 use quorate_wire::Message;
-use quorate_wire::message::{
-    DescribedAlarm, DescribedLeader, DescribedLink, DescribedPool, ReplicaDiagnostics,
-    SharedSettings,
-};
+use quorate_wire::message::{DescribedAlarm, ReplicaDiagnostics};
 
-/// Adds an alarm to the result of [`encode`]. Does nothing if the message is too long.
-pub fn add_alarm(encoded: &mut Bytes, kind: AlarmKind, node: NodeId, message: String) {
-    let mut alarm = DescribedAlarm::default();
-    (alarm.code, alarm.node_id, alarm.message) = (kind.code().to_owned(), node.0, message);
-    amend(encoded, |diagnostics| diagnostics.alarms.push(alarm));
-}
+/// The size limit of an alarm's cause and of its step, which can quote outside text. Together they
+/// fit a string on the wire.
+const MAX_TEXT_BYTES: usize = 8 << 10;
 
-/// Adds the node's links to the result of [`encode`]. Does nothing if a string is too long.
-pub fn add_links(encoded: &mut Bytes, links: Vec<DescribedLink>) {
-    amend(encoded, |diagnostics| diagnostics.links = Some(links));
-}
-
-/// Adds the node's settings to the result of [`encode`].
-pub fn add_settings(encoded: &mut Bytes, settings: SharedSettings) {
-    amend(encoded, |diagnostics| diagnostics.settings = Some(settings));
-}
-
-/// Adds the leader's voter pool to the result of [`encode`].
-pub fn add_pool(encoded: &mut Bytes, pool: DescribedPool) {
-    amend(encoded, |diagnostics| diagnostics.pool = Some(pool));
-}
-
-/// Notes in the result of [`encode`] that the node has found damaged data.
-pub fn add_damage(encoded: &mut Bytes) {
-    amend(encoded, |diagnostics| diagnostics.has_found_damage = true);
-}
-
-/// Adds the node's free disk space, and the time left for a certificate that is due for renewal.
-pub fn add_resources(encoded: &mut Bytes, free_bytes: Option<u64>, certificate: Option<Duration>) {
-    let saturate = |number: u128| i64::try_from(number).unwrap_or(i64::MAX);
-    amend(encoded, |diagnostics| {
-        diagnostics.free_bytes = free_bytes.map_or(-1, |bytes| saturate(bytes.into()));
-        diagnostics.certificate_left_ms = certificate.map_or(-1, |left| saturate(left.as_millis()));
-    });
-}
-
-fn amend(encoded: &mut Bytes, change: impl FnOnce(&mut ReplicaDiagnostics)) {
-    let Ok(mut diagnostics) = ReplicaDiagnostics::decode(0, &mut encoded.clone()) else { return };
-    change(&mut diagnostics);
-    let mut bytes = BytesMut::new();
-    if diagnostics.encode(0, &mut bytes).is_ok() {
-        *encoded = bytes.freeze();
+/// Converts an alarm for the wire.
+pub fn describe_alarm(mut alarm: Alarm) -> DescribedAlarm {
+    for text in [&mut alarm.cause, &mut alarm.step] {
+        text.truncate(text.floor_char_boundary(MAX_TEXT_BYTES));
     }
+    DescribedAlarm {
+        code: alarm.kind.code().to_owned(),
+        node_id: alarm.node.0,
+        message: alarm.message(),
+        cause_bytes: i32::try_from(alarm.cause.len()).expect("the cause is truncated"),
+        ..DescribedAlarm::default()
+    }
+}
+
+/// Returns the cause of an alarm, and its next step if it has one.
+pub fn cause_and_step(alarm: &DescribedAlarm) -> (&str, Option<&str>) {
+    let message = alarm.message.as_str();
+    // A node that runs 0.1.5 keeps the cause to one sentence instead.
+    let end = usize::try_from(alarm.cause_bytes).ok().or_else(|| message.find(Alarm::SEPARATOR));
+    if let Some((cause, rest)) = end.and_then(|end| message.split_at_checked(end))
+        && let Some(step) = rest.strip_prefix(Alarm::SEPARATOR)
+    {
+        return (cause, Some(step));
+    }
+    (message, None)
 }
 
 /// Encodes the payload that [`encode_response`](crate::server::encode_response) adds to a
-/// DescribeReplica response. Returns `None` if a message is too long for the wire format.
-pub fn encode(
-    alarms: Vec<Alarm>,
-    leaders: impl IntoIterator<Item = (Epoch, NodeId)>,
-) -> Option<Bytes> {
-    let mut diagnostics = ReplicaDiagnostics::default();
-    for alarm in alarms {
-        let described = DescribedAlarm {
-            code: alarm.kind.code().to_owned(),
-            node_id: alarm.node.0,
-            message: alarm.message,
+/// DescribeReplica response. Its alarms must come from [`describe_alarm`].
+pub fn encode(mut diagnostics: ReplicaDiagnostics) -> Bytes {
+    let mut bytes = BytesMut::new();
+    if diagnostics.encode(0, &mut bytes).is_err() {
+        // A host name or a setting is too long for the wire. That must not hide the alarms.
+        (diagnostics.links, diagnostics.settings, diagnostics.pool) = (None, None, None);
+        bytes.clear();
+        diagnostics.encode(0, &mut bytes).expect("the texts of the alarms are truncated");
+    }
+    bytes.freeze()
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::NodeId;
+    use quorate_core::alarms::AlarmKind;
+    use quorate_wire::message::DescribedLink;
+
+    use super::*;
+
+    fn described(cause: &str, step: &str) -> DescribedAlarm {
+        describe_alarm(Alarm::new(AlarmKind::WeakSecurity, NodeId(1), cause, step))
+    }
+
+    #[test]
+    fn a_cause_may_have_several_sentences() {
+        assert_eq!(cause_and_step(&described("a. b", "C. D")), ("a. b", Some("C. D")));
+        assert_eq!(cause_and_step(&described("a. b", "")), ("a. b", None));
+    }
+
+    #[test]
+    fn the_alarm_of_the_last_release_has_a_cause_of_one_sentence() {
+        let old = |message: &str| DescribedAlarm { message: message.into(), ..Default::default() };
+        assert_eq!(cause_and_step(&old("a. B. C")), ("a", Some("B. C")));
+        assert_eq!(cause_and_step(&old("a")), ("a", None));
+        assert_eq!(described("a", "B. C").message, "a. B. C");
+    }
+
+    #[test]
+    fn a_wrong_length_keeps_the_whole_message() {
+        for cause_bytes in [1, 3, 99] {
+            let alarm = DescribedAlarm { cause_bytes, ..described("\u{e9}", "B") };
+            assert_eq!(cause_and_step(&alarm), ("\u{e9}. B", None));
+        }
+    }
+
+    #[test]
+    fn a_text_that_is_too_long_hides_no_alarm() {
+        let long = "\u{20ac}".repeat(20_000);
+        let diagnostics = ReplicaDiagnostics {
+            alarms: vec![described(&long, "B"), described("a", &long)],
+            links: Some(vec![DescribedLink { host: long.clone(), ..Default::default() }]),
             ..Default::default()
         };
-        diagnostics.alarms.push(described);
+        let decoded = ReplicaDiagnostics::decode_exact(0, encode(diagnostics)).unwrap();
+        assert_eq!(cause_and_step(&decoded.alarms[0]).1, Some("B"));
+        assert_eq!(cause_and_step(&decoded.alarms[1]).0, "a");
     }
-    for (epoch, leader) in leaders {
-        let described =
-            DescribedLeader { epoch: epoch.0, leader_id: leader.0, ..Default::default() };
-        diagnostics.leaders.push(described);
-    }
-    let mut bytes = BytesMut::new();
-    diagnostics.encode(0, &mut bytes).ok()?;
-    Some(bytes.freeze())
 }

@@ -22,9 +22,12 @@ fn view(node_id: i32, alarms: &[(FindingKind, i32)], free_mib: u64) -> DescribeR
         voters,
         ..Default::default()
     };
-    let alarm = |&(kind, node): &(FindingKind, i32)| Alarm::new(kind, NodeId(node), "a. B".into());
-    let mut encoded = diagnostics::encode(alarms.iter().map(alarm).collect(), []).unwrap();
-    diagnostics::add_resources(&mut encoded, Some(free_mib * MIB), None);
+    let alarm = |&(kind, node): &(FindingKind, i32)| Alarm::new(kind, NodeId(node), "a", "B");
+    let encoded = diagnostics::encode(ReplicaDiagnostics {
+        alarms: alarms.iter().map(alarm).map(diagnostics::describe_alarm).collect(),
+        free_bytes: i64::try_from(free_mib * MIB).unwrap(),
+        ..Default::default()
+    });
     view.unknown.push(ReplicaDiagnostics::TAG, encoded);
     view
 }

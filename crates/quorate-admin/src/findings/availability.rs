@@ -1,6 +1,5 @@
 //! Voters that are down, and a missing leader, where no other finding explains them.
 
-use quorate_core::repair::EMPTY_VOTER;
 use quorate_core::wording::{join_ids, term};
 use quorate_wire::message::DescribedVoter;
 
@@ -93,10 +92,9 @@ fn majority_down(
 
 /// Whether an empty voter waits for the others, and no Quorate node has records.
 fn may_be_new(survey: &Survey) -> bool {
-    let diagnostics = survey.views().filter_map(|(_, view)| view.diagnostics());
-    let mut alarms = diagnostics.flat_map(|diagnostics| diagnostics.alarms);
+    let mut diagnostics = survey.views().filter_map(|(_, view)| view.diagnostics());
     survey.views().all(|(_, view)| view.log_end_offset == 0)
-        && alarms.any(|alarm| alarm.message.contains(EMPTY_VOTER))
+        && diagnostics.any(|diagnostics| diagnostics.is_empty_voter)
 }
 
 fn no_leader(links: &Links<'_>, has_repair: bool) -> Finding {

@@ -5,7 +5,7 @@ use quorate_wire::message::{
     ClusterHealth, DescribedPlan, DescribedRejection as Rejection, PartitionCount,
 };
 
-use super::{Finding, FindingKind, described, format_age, printable, sorted};
+use super::{Finding, FindingKind, format_age, printable, sorted};
 
 /// The most brokers that one message names, and the most findings about rejected brokers.
 const MAX_LISTED: usize = 10;
@@ -16,7 +16,7 @@ pub(crate) fn findings(health: &ClusterHealth) -> Vec<Finding> {
     let mut findings: Vec<_> = rejections().take(MAX_LISTED).map(rejected).collect();
     let mut down = health.down.clone();
     down.retain(|id| findings.iter().all(|finding| finding.node != *id));
-    findings.extend(health.alarms.iter().map(described));
+    findings.extend(health.alarms.iter().map(Finding::reported));
     findings.extend((!down.is_empty()).then(|| fenced(&down, failed_login(health))));
     findings.extend((health.offline_count > 0).then(|| offline(health)));
     let unwritable = health.under_min_isr.iter().filter(|it| it.count > 0);

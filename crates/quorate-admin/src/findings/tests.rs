@@ -1,3 +1,4 @@
+use quorate_core::alarms::Alarm;
 use quorate_rpc::diagnostics;
 use quorate_wire::message::{DescribedLink, Listener, ReplicaDiagnostics};
 
@@ -56,15 +57,12 @@ fn two_histories_keep_the_faults_and_list_both_sides() {
             voters: voters.collect(),
             ..Default::default()
         };
-        let mut encoded = diagnostics::encode(Vec::new(), []).unwrap();
-        if let Some(fault) = view.integrity_fault.clone() {
-            diagnostics::add_alarm(
-                &mut encoded,
-                IntegrityFault,
-                quorate_core::NodeId(node_id),
-                fault,
-            );
-        }
+        let alarm = |fault| Alarm::new(IntegrityFault, quorate_core::NodeId(node_id), fault, "");
+        let alarms = view.integrity_fault.iter().map(alarm).map(diagnostics::describe_alarm);
+        let encoded = diagnostics::encode(ReplicaDiagnostics {
+            alarms: alarms.collect(),
+            ..Default::default()
+        });
         view.unknown.push(ReplicaDiagnostics::TAG, encoded);
         survey.add_reachable(Endpoint::new(&host(node_id), 9093), Some(view));
     }
@@ -89,8 +87,10 @@ fn link(to: i32, outcome: &str) -> DescribedLink {
 fn own(leader_id: i32, links: &[DescribedLink]) -> Vec<(FindingKind, i32)> {
     let voters = [1, 2, 3].iter().map(voter).collect();
     let mut view = DescribeReplicaResponse { node_id: 1, leader_id, voters, ..Default::default() };
-    let mut encoded = diagnostics::encode(Vec::new(), []).unwrap();
-    diagnostics::add_links(&mut encoded, links.to_vec());
+    let encoded = diagnostics::encode(ReplicaDiagnostics {
+        links: Some(links.to_vec()),
+        ..Default::default()
+    });
     view.unknown.push(ReplicaDiagnostics::TAG, encoded);
     let findings = diagnose_node(&view);
     assert!(findings.iter().all(|it| !it.message.contains('\n') && !it.next_step().is_empty()));

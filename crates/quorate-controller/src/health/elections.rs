@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
-use quorate_core::Epoch;
-use quorate_core::alarms::AlarmKind;
+use quorate_core::alarms::{Alarm, AlarmKind};
+use quorate_core::{Epoch, NodeId};
+use quorate_rpc::diagnostics::describe_alarm;
 use quorate_wire::message::DescribedAlarm;
 
 /// As in the alert `QuorateFrequentElections`. A rolling restart of five voters causes fewer.
@@ -31,14 +32,10 @@ impl Elections {
         let (last, first) = (*self.starts_ms.front()?, *self.starts_ms.get(CHANGES - 1)?);
         let span = Some(last.saturating_sub(first)).filter(|it| (0..WINDOW_MS).contains(it))?;
         (self.now_ms.abs_diff(last) < 2 * span.unsigned_abs() / (CHANGES as u64 - 1)).then(|| {
-            let mut alarm = DescribedAlarm::default();
-            (alarm.code, alarm.node_id) = (AlarmKind::FrequentElections.code().to_owned(), -1);
-            alarm.message = format!(
-                "the leader has changed {CHANGES} times in {} s. Unless you are restarting the \
-                 controllers, look for crashes and for the reasons of the elections in their logs",
-                span / 1000
-            );
-            alarm
+            let cause = format!("the leader has changed {CHANGES} times in {} s", span / 1000);
+            let step = "Unless you are restarting the controllers, look for crashes and for the \
+                        reasons of the elections in their logs";
+            describe_alarm(Alarm::new(AlarmKind::FrequentElections, NodeId(-1), cause, step))
         })
     }
 }

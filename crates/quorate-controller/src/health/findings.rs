@@ -2,14 +2,16 @@
 //!
 //! The symptoms decide whether there is a finding. What is known about the cause only adds advice.
 
-use quorate_core::alarms::AlarmKind;
+use quorate_core::NodeId;
+use quorate_core::alarms::{Alarm, AlarmKind};
 use quorate_maintenance::condition::{Condition, Permission};
 use quorate_metadata::Broker;
+use quorate_rpc::diagnostics::describe_alarm;
 use quorate_wire::message::DescribedAlarm;
 
 use super::census::{BrokerCounts, Counts};
 use super::incidents::Replicas;
-use super::{Judge, alarm, format_partitions, partition_name};
+use super::{Judge, format_partitions, partition_name};
 use crate::brokers::{Impairment, Veto, lag_timeout};
 
 const MAX_ALARMS: usize = 100;
@@ -18,27 +20,22 @@ pub(super) fn alarms(judge: &Judge<'_>, counts: &Counts) -> Vec<DescribedAlarm> 
     let mut found = Vec::new();
     for (&id, own) in &counts.brokers {
         let subject = Subject::new(judge, id, own);
-        let messages = [
-            (AlarmKind::StalledBroker, subject.stalled()),
-            (AlarmKind::IsolatedLeader, subject.isolated()),
-            (AlarmKind::FailedDirectory, subject.failed_directory()),
-            (AlarmKind::UnderReplicated, subject.under_replicated()),
-            (AlarmKind::UnstableBroker, subject.unstable()),
-        ];
-        for (kind, message) in messages {
-            found.extend(message.map(|message| (kind, id, message)));
-        }
+        found.extend(subject.stalled());
+        found.extend(subject.isolated());
+        found.extend(subject.failed_directory());
+        found.extend(subject.under_replicated());
+        found.extend(subject.unstable());
     }
-    found.sort_by_key(|(kind, ..)| *kind);
+    found.sort_by_key(|alarm| alarm.kind);
     found.truncate(MAX_ALARMS);
-    found.into_iter().map(|(kind, id, message)| alarm(kind, id, message)).collect()
+    found.into_iter().map(describe_alarm).collect()
 }
 
 fn is_shutting_down(broker: &Broker) -> bool {
     broker.in_controlled_shutdown() && !broker.is_fenced()
 }
 
-/// One broker under examination. Each finding is a method that returns its message, if it applies.
+/// One broker under examination. Each finding is a method that returns its alarm, if it applies.
 struct Subject<'a> {
     judge: &'a Judge<'a>,
     id: i32,
@@ -57,7 +54,11 @@ impl<'a> Subject<'a> {
         Subject { judge, id, broker, condition, own, impairment }
     }
 
-    fn stalled(&self) -> Option<String> {
+    fn alarm(&self, kind: AlarmKind, cause: String, step: impl Into<String>) -> Alarm {
+        Alarm::new(kind, NodeId(self.id), cause, step)
+    }
+
+    fn stalled(&self) -> Option<Alarm> {
         if self.condition != Condition::Stalled {
             return None;
         }
@@ -91,13 +92,15 @@ impl<'a> Subject<'a> {
             ),
             None => self.failover(),
         };
-        Some(format!(
+        let cause = format!(
             "broker {id} sends heartbeats, but has not kept up with the metadata log for {} s \
-             (leaderships: {}){}. {step}. {failover}",
+             (leaderships: {}){}",
             impairment.lag.max(impairment.slow_for).as_secs(),
             self.judge.latest.leader_count(id),
-            self.delayed_shutdown().unwrap_or_default()
-        ))
+            self.delayed_shutdown().unwrap_or_default(),
+        );
+        let step = format!("{step}. {failover}");
+        Some(self.alarm(AlarmKind::StalledBroker, cause, step))
     }
 
     /// A controlled shutdown ends only once every active broker has applied its handover.
@@ -109,7 +112,7 @@ impl<'a> Subject<'a> {
         Some(format!(", which can keep broker {} from finishing its shutdown", stopping.id()))
     }
 
-    fn isolated(&self) -> Option<String> {
+    fn isolated(&self) -> Option<Alarm> {
         let id = self.id;
         if self.own.alone.count == 0 || !self.condition.permits(Permission::Blame) {
             return None;
@@ -121,15 +124,16 @@ impl<'a> Subject<'a> {
         if accusers.count() < 2 {
             return None;
         }
-        Some(format!(
+        let cause = format!(
             "broker {id} has dropped running followers that no other leader has dropped, and has \
-             the only in-sync copy of {}. Let the other brokers reach it at its advertised address \
-             again (firewall, DNS, TLS or SASL), or slow its producers if they outrun the \
-             followers. The followers then catch up, and no message is lost. A restart may help, \
-             but takes these partitions offline meanwhile, and loses messages of a topic that \
-             allows unclean elections",
-            format_partitions(&self.own.alone)
-        ))
+             the only in-sync copy of {}",
+            format_partitions(&self.own.alone),
+        );
+        let step = "Let the other brokers reach it at its advertised address again (firewall, DNS, TLS \
+             or SASL), or slow its producers if they outrun the followers. The followers then \
+             catch up, and no message is lost. A restart may help, but takes these partitions \
+             offline meanwhile, and loses messages of a topic that allows unclean elections";
+        Some(self.alarm(AlarmKind::IsolatedLeader, cause, step))
     }
 
     /// Whether this controller has seen a follower leave an ISR while it was in service.
@@ -138,23 +142,26 @@ impl<'a> Subject<'a> {
         history.is_some_and(|history| history.replicas == Replicas::Dropped)
     }
 
-    fn failed_directory(&self) -> Option<String> {
+    fn failed_directory(&self) -> Option<Alarm> {
         let id = self.id;
         // Only a heartbeat shows a failed directory that has no replicas.
         let has_lost_replicas = self.own.is_active && self.own.lost.count > 0;
         if !has_lost_replicas && self.impairment.failed_directories == 0 {
             return None;
         }
-        Some(format!(
-            "broker {id} has a failed log directory, with replicas of {}. Its log names the \
-             directory. Free space or replace the disk, and restart the broker after `quorate \
-             broker can-stop {id}`. A new disk first needs `kafka-storage.sh format \
-             --ignore-formatted`",
-            format_partitions(&self.own.lost)
-        ))
+        let cause = format!(
+            "broker {id} has a failed log directory, with replicas of {}",
+            format_partitions(&self.own.lost),
+        );
+        let step = format!(
+            "Its log names the directory. Free space or replace the disk, and restart the broker \
+             after `quorate broker can-stop {id}`. A new disk first needs `kafka-storage.sh \
+             format --ignore-formatted`",
+        );
+        Some(self.alarm(AlarmKind::FailedDirectory, cause, step))
     }
 
-    fn under_replicated(&self) -> Option<String> {
+    fn under_replicated(&self) -> Option<Alarm> {
         let now = self.judge.now;
         let history = self.judge.incidents.history(self.id)?;
         let incident = history.incident.as_ref()?;
@@ -178,15 +185,18 @@ impl<'a> Subject<'a> {
                  --verify` removes that of a finished reassignment"
             )
         });
-        Some(format!(
-            "broker {} {symptom} for {} s, and is missing from {}. {}{}. Stop no other broker \
-             without `quorate broker can-stop`",
+        let cause = format!(
+            "broker {} {symptom} for {} s, and is missing from {}",
             self.id,
             length.as_secs(),
             format_partitions(&self.own.missing),
+        );
+        let step = format!(
+            "{}{}. Stop no other broker without `quorate broker can-stop`",
             self.step_towards_sync(history.replicas),
-            throttle.unwrap_or_default()
-        ))
+            throttle.unwrap_or_default(),
+        );
+        Some(self.alarm(AlarmKind::UnderReplicated, cause, step))
     }
 
     fn step_towards_sync(&self, replicas: Replicas) -> String {
@@ -217,16 +227,18 @@ impl<'a> Subject<'a> {
     }
 
     /// The finding also lasts while the broker is down or starting, or no alert would ever fire.
-    fn unstable(&self) -> Option<String> {
+    fn unstable(&self) -> Option<Alarm> {
         let instability = self.judge.incidents.instability(self.id)?;
-        Some(format!(
+        let cause = format!(
             "broker {} keeps failing, unlike most others: it has been stopped or out of sync {} \
-             times in {} s. Read its log, and check its liveness probe, memory, disks and links. It \
-             gets its leaderships back once it has stayed in sync",
+             times in {} s",
             self.id,
             instability.outages,
-            self.judge.now.since(instability.since).as_secs()
-        ))
+            self.judge.now.since(instability.since).as_secs(),
+        );
+        let step = "Read its log, and check its liveness probe, memory, disks and links. It gets its \
+             leaderships back once it has stayed in sync";
+        Some(self.alarm(AlarmKind::UnstableBroker, cause, step))
     }
 
     fn failover(&self) -> String {

@@ -4,13 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::Endpoint;
-use quorate_core::alarms::AlarmKind;
+use quorate_core::NodeId;
+use quorate_core::alarms::{Alarm, AlarmKind};
 use quorate_maintenance::condition::Condition;
 use quorate_metadata::{Metadata, PartitionSet};
+use quorate_rpc::diagnostics::describe_alarm;
 use quorate_wire::message::ClusterHealth;
 
 use super::census::Counts;
-use super::{MAX_BROKERS, MAX_EXAMPLES, add_broker, alarm, format_partitions, partition_name};
+use super::{MAX_BROKERS, MAX_EXAMPLES, add_broker, format_partitions, partition_name};
 use crate::turn::bounds::{count, shorten};
 
 /// Describes a cluster from its metadata alone, in one pass over all partitions. A broker that
@@ -67,13 +69,14 @@ fn add_endless_reassignments(health: &mut ClusterHealth, latest: &Metadata, coun
     let receivers = counts.brokers.iter().filter(|(_, own)| own.adding.count > 0);
     let unregistered = receivers.filter(|(id, _)| latest.broker(**id).is_none());
     for (&id, own) in unregistered.take(MAX_EXAMPLES) {
-        let message = format!(
-            "broker {id} is not registered, so the reassignment of {} cannot end. Start that \
-             broker, or cancel the reassignment with `kafka-reassign-partitions.sh --cancel` or \
-             `quorate moves cancel`",
+        let cause = format!(
+            "broker {id} is not registered, so the reassignment of {} cannot end",
             format_partitions(&own.adding)
         );
-        health.alarms.push(alarm(AlarmKind::StalledMoves, id, message));
+        let step = "Start that broker, or cancel the reassignment with \
+                    `kafka-reassign-partitions.sh --cancel` or `quorate moves cancel`";
+        let alarm = Alarm::new(AlarmKind::StalledMoves, NodeId(id), cause, step);
+        health.alarms.push(describe_alarm(alarm));
     }
 }
 

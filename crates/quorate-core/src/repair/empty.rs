@@ -8,7 +8,7 @@
 
 use core::fmt;
 
-use super::{EMPTY_VOTER, Loss, RepairStatus, list, recovery_step};
+use super::{Loss, RepairStatus, list, recovery_step};
 use crate::guard::Permission;
 use crate::ids::{Epoch, Instant, NodeId, Offset};
 use crate::message::{ErrorCode, Request, VoteRequest, VoteResponse};
@@ -132,7 +132,8 @@ impl Replica {
 impl RepairStatus {
     /// Names the voters that an empty voter waits for, and the next step.
     pub(super) fn describe_empty_voter(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{EMPTY_VOTER}: ")?;
+        // The `doctor` of 0.1.5 looks for these words.
+        f.write_str("empty and not voting: ")?;
         let needed = list(&self.needed_voters);
         if !self.used_voters.is_empty() {
             write!(

@@ -81,10 +81,12 @@ impl Replica {
             leaderless: self.leaderless_since.map(|since| now.since(since)),
             oldest_unfinished_write: self.outbox.oldest_unfinished().map(|since| now.since(since)),
             last_round: self.last_round.clone(),
-            integrity_fault: self
-                .integrity_fault
-                .as_ref()
-                .map(|fault| self.list_change_alarm().unwrap_or_else(|| format!("{fault}"))),
+            integrity_fault: self.integrity_fault.as_ref().map(|fault| {
+                match self.list_change_alarm() {
+                    Some(alarm) => alarm.message(),
+                    None => format!("{fault}"),
+                }
+            }),
             unreachable: self
                 .unreachable
                 .iter()

@@ -13,7 +13,7 @@
 use alloc::collections::BTreeMap;
 use alloc::format;
 
-use crate::alarms::AlarmKind;
+use crate::alarms::{Alarm, AlarmKind};
 use crate::ids::{Endpoint, Instant, NodeId};
 use crate::io::RequestId;
 use crate::message::{ErrorCode, Unreachable, UpdateVoterRequest, Via};
@@ -96,12 +96,15 @@ impl Replica {
             && self.voters.kraft_version().is_reconfigurable()
             && let Some(endpoint) = update.request.endpoints.get(&self.config.default_listener)
         {
-            let message = format!(
+            let cause = format!(
                 "voter {voter} advertises {endpoint}, but the leader does not reach it there, and \
-                 keeps the recorded address. Correct that voter's {}",
-                term("advertised.listeners", "advertised address")
+                 keeps the recorded address",
             );
-            self.raise(cx.now, AlarmKind::WrongAddress, voter, message);
+            let step = format!(
+                "Correct that voter's {}",
+                term("advertised.listeners", "advertised address"),
+            );
+            self.raise(cx.now, Alarm::new(AlarmKind::WrongAddress, voter, cause, step));
         }
         self.respond_to_update(cx, &update, ErrorCode::REQUEST_TIMED_OUT);
     }

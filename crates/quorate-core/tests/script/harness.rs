@@ -139,7 +139,7 @@ impl Harness {
             }
             "alarms" => {
                 for alarm in self.replica()?.alarms(self.now) {
-                    self.line(format!("alarm  {}: {}", alarm.kind.code(), alarm.message));
+                    self.line(format!("alarm  {}: {}", alarm.kind.code(), alarm.message()));
                 }
             }
             "leader-endpoint" => {

@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_core::alarms::AlarmKind;
+use quorate_core::alarms::{Alarm, AlarmKind};
 use quorate_core::wording::term;
-use quorate_rpc::diagnostics::add_alarm;
 
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 /// The load of a snapshot is one task, however large it is.
@@ -23,28 +21,32 @@ pub struct ApplyState {
 }
 
 impl ApplyState {
-    /// Adds the alarms to the diagnostics of a DescribeReplica response.
-    pub fn add_alarms(&self, encoded: &mut [Bytes], node: NodeId) {
-        let [encoded] = encoded else { return };
+    /// The alarms about this node's apply thread.
+    pub fn alarms(&self, node: NodeId) -> Vec<Alarm> {
+        let mut alarms = Vec::new();
         let limit = if self.is_loading { LOAD_STALLED_AFTER } else { STALLED_AFTER };
         if let Some(age) = self.task_age.filter(|age| *age >= limit) {
-            let message = format!(
+            let cause = format!(
                 "the apply thread of node {node} has made no progress for {} s, so the node \
-                 applies no records and its clients wait. Check its host and its log, and restart \
-                 it if this lasts. A leader hands over by itself to a voter that keeps up; if it \
-                 still leads, check the other voters, or {}",
+                 applies no records and its clients wait",
                 age.as_secs(),
-                term("run `quorate quorum transfer --to ID`", "call `transfer_leadership`")
             );
-            add_alarm(encoded, AlarmKind::StalledApply, node, message);
+            let step = format!(
+                "Check its host and its log, and restart it if this lasts. A leader hands over by \
+                 itself to a voter that keeps up; if it still leads, check the other voters, or \
+                 {}",
+                term("run `quorate quorum transfer --to ID`", "call `transfer_leadership`"),
+            );
+            alarms.push(Alarm::new(AlarmKind::StalledApply, node, cause, step));
         }
         if self.has_replay_failed {
-            let message = format!(
+            let cause = format!(
                 "node {node} cannot replay the metadata log, so it cannot be the active \
-                 controller. Its log names the record; if a newer release wrote that, upgrade \
-                 this node"
+                 controller",
             );
-            add_alarm(encoded, AlarmKind::MetadataError, node, message);
+            let step = "Its log names the record; if a newer release wrote that, upgrade this node";
+            alarms.push(Alarm::new(AlarmKind::MetadataError, node, cause, step));
         }
+        alarms
     }
 }

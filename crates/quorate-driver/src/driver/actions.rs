@@ -66,7 +66,8 @@ pub struct Actions<R: Replies> {
     pub acknowledgements: Vec<(Destination, CorrelationId, FetchRequest)>,
     /// Requests to peers.
     pub requests: Vec<(Destination, CorrelationId, Request)>,
-    /// Responses, with their batches or snapshot chunk.
+    /// Responses, with their batches or snapshot chunk. The owner completes the
+    /// [diagnostics](super::Driver::diagnostics) of a DescribeReplica response, and adds them.
     pub responses: Vec<(R::Request, Response<LogRange>, Vec<Bytes>)>,
     /// Outcomes of appends.
     pub outcomes: Vec<(R::Append, Outcome)>,

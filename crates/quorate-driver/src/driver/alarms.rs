@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_core::alarms::{Alarm, AlarmKind};
 use quorate_core::io::Event;
 use quorate_core::{Epoch, Instant, NodeId, Offset, RateLimit, Replica};
+use quorate_rpc::diagnostics::describe_alarm;
 use quorate_storage::StoreWrite;
+use quorate_wire::message::{DescribedLeader, ReplicaDiagnostics};
 
 use super::Replies;
 use super::attendance::Attendance;
@@ -46,10 +47,10 @@ pub(super) struct Alarms {
     snapshot_error: Option<String>,
     is_snapshot_stalled: bool,
     pub(super) attendance: Attendance,
-    /// The message of the alarm `two-histories`.
-    pub(super) rival: Option<String>,
-    /// The alarms about an application, with their messages.
-    pub(super) of_app: Vec<(AlarmKind, String)>,
+    /// The alarm about another recovery of the cluster.
+    pub(super) rival: Option<Alarm>,
+    /// The alarms about an application.
+    pub(super) of_app: Vec<Alarm>,
     pub(super) pool: PoolStatus,
 }
 
@@ -84,16 +85,16 @@ impl Alarms {
         alarms.retain(|alarm| !(is_harmless && alarm.kind == AlarmKind::EmptyLogVote));
         alarms.extend_from_slice(&self.pool.alarms);
         let node = replica.id();
-        let failing = self.snapshot_error().map(|reason| {
-            format!(
-                "node {node} cannot write a snapshot, so its log grows without limit. Remove the \
-                 cause, and the node tries again by itself. The error is: {reason}"
-            )
-        });
-        let own =
-            [(AlarmKind::TwoHistories, self.rival.clone()), (AlarmKind::SnapshotsFailing, failing)];
-        alarms.extend(own.into_iter().filter_map(|(kind, it)| Some(Alarm::new(kind, node, it?))));
-        alarms.extend(self.of_app.iter().map(|(kind, it)| Alarm::new(*kind, node, it.clone())));
+        alarms.extend(self.rival.clone());
+        if let Some(reason) = self.snapshot_error() {
+            let cause =
+                format!("node {node} cannot write a snapshot, so its log grows without limit");
+            let step = format!(
+                "Remove the cause, and the node tries again by itself. The error is: {reason}"
+            );
+            alarms.push(Alarm::new(AlarmKind::SnapshotsFailing, node, cause, step));
+        }
+        alarms.extend_from_slice(&self.of_app);
         self.attendance.add_alarms(now, node, &mut alarms);
         alarms
     }
@@ -105,7 +106,7 @@ impl Alarms {
     }
 
     pub(super) fn has_diverged(&self) -> bool {
-        self.of_app.iter().any(|(kind, _)| *kind == AlarmKind::StateDiverged)
+        self.of_app.iter().any(|alarm| alarm.kind == AlarmKind::StateDiverged)
     }
 
     pub(super) fn snapshot_error(&self) -> Option<&str> {
@@ -143,7 +144,8 @@ impl Alarms {
         {
             self.empty_vote_at.get_or_insert(now);
         }
-        for Alarm { kind, node, message, .. } in self.active(now, replica) {
+        for alarm in self.active(now, replica) {
+            let Alarm { kind, node, .. } = alarm;
             let is_due = match kind {
                 // These have their own log lines.
                 AlarmKind::IntegrityFault | AlarmKind::UnderRepair => false,
@@ -151,7 +153,7 @@ impl Alarms {
                 _ => self.alarms.admit(now, (kind.code(), node.0)).is_some(),
             };
             if is_due {
-                tracing::warn!(target: TARGET, alarm = kind.code(), "{message}");
+                tracing::warn!(target: TARGET, alarm = kind.code(), "{}", alarm.message());
             }
         }
     }
@@ -176,18 +178,25 @@ impl Alarms {
         }
     }
 
-    pub(super) fn diagnostics(&self, now: Instant, replica: &Replica) -> Option<Bytes> {
-        let mut encoded =
-            quorate_rpc::diagnostics::encode(self.active(now, replica), self.leaders.clone())?;
-        if let Some(pool) = &self.pool.description {
-            quorate_rpc::diagnostics::add_pool(&mut encoded, pool.clone());
+    pub(super) fn diagnostics(&self, now: Instant, replica: &Replica) -> ReplicaDiagnostics {
+        let leaders = self.leaders.iter().map(|(epoch, leader)| DescribedLeader {
+            epoch: epoch.0,
+            leader_id: leader.0,
+            ..DescribedLeader::default()
+        });
+        ReplicaDiagnostics {
+            alarms: self.active(now, replica).into_iter().map(describe_alarm).collect(),
+            leaders: leaders.collect(),
+            pool: self.pool.description.clone(),
+            is_empty_voter: replica.repair_status().is_some_and(|repair| repair.is_empty),
+            ..ReplicaDiagnostics::default()
         }
-        Some(encoded)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use quorate_core::OffsetAndEpoch;
 
     use super::*;

@@ -166,11 +166,11 @@ impl Attendance {
         for (&voter, record) in &self.voters {
             let (is_lasting, limit) = (now.since(record.since) >= LASTING, LASTING.as_secs());
             if is_lasting && record.state == State::Silent {
-                let message = format!(
-                    "voter {voter} has acknowledged nothing to leader {leader} for over {limit} s. \
-                     Start node {voter}, or read its log"
+                let cause = format!(
+                    "voter {voter} has acknowledged nothing to leader {leader} for over {limit} s",
                 );
-                alarms.push(Alarm::new(AlarmKind::VoterDown, voter, message));
+                let step = format!("Start node {voter}, or read its log");
+                alarms.push(Alarm::new(AlarmKind::VoterDown, voter, cause, step));
             }
             let is_recent = |it: &Dropouts| {
                 let gap = it.last.since(it.first) / (it.count - 1);
@@ -186,11 +186,12 @@ impl Attendance {
                 }
                 None => continue,
             };
-            let message = format!(
-                "voter {voter} {symptom}, so the quorum cannot rely on it. Stop no other voter. \
-                 Read the log of node {voter}, and check its disk and its network"
+            let cause = format!("voter {voter} {symptom}, so the quorum cannot rely on it");
+            let step = format!(
+                "Stop no other voter. Read the log of node {voter}, and check its disk and its \
+                 network",
             );
-            alarms.push(Alarm::new(AlarmKind::LaggingVoter, voter, message));
+            alarms.push(Alarm::new(AlarmKind::LaggingVoter, voter, cause, step));
         }
     }
 }

@@ -162,8 +162,7 @@ impl<R: Replies> Driver<R> {
     ) -> usize {
         if let Response::DescribeReplica(description) = &mut response {
             self.snapshots.describe_downloads(now, description);
-            let diagnostics = self.alarms.diagnostics(now, &self.replica);
-            self.actions.responses.push((reply, response, Vec::from_iter(diagnostics)));
+            self.actions.responses.push((reply, response, Vec::new()));
             return 0;
         }
         let (source, response) = match self.log.fill(response) {

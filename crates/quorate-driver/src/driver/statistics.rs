@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use bytes::Bytes;
-use quorate_core::alarms::AlarmKind;
+use quorate_core::alarms::Alarm;
 use quorate_core::io::{Content, Event, Write};
 use quorate_core::message::QuorumDescription;
 use quorate_core::{Endpoint, Epoch, Instant, NodeId, Offset, Replica};
+use quorate_wire::message::ReplicaDiagnostics;
 
 use super::{Driver, Replies};
 use crate::Histogram;
@@ -202,7 +202,7 @@ impl<R: Replies> Driver<R> {
             ignores_static_voters: self.replica.ignores_static_voters(),
             is_retired: self.replica.is_retired(),
             knows_other_history: self.replica.knows_other_history(),
-            rival: self.alarms.rival.clone(),
+            rival: self.alarms.rival.as_ref().map(Alarm::message),
             is_newcomer: self.replica.is_newcomer(),
             is_joining,
             silent_voters: self.replica.silent_voters(now),
@@ -218,19 +218,19 @@ impl<R: Replies> Driver<R> {
     pub fn on_app_report(
         &mut self,
         now: Instant,
-        alarms: Vec<(AlarmKind, String)>,
+        alarms: Vec<Alarm>,
     ) -> (Option<QuorumDescription>, Option<String>) {
         self.alarms.of_app = alarms;
         (self.replica.describe_quorum(now), self.alarms.snapshot_error().map(str::to_owned))
     }
 
     /// Sets or clears [`RaftStatistics::rival`], and with it the alarm `two-histories`.
-    pub fn set_rival(&mut self, message: Option<String>) {
-        self.alarms.rival = message;
+    pub fn set_rival(&mut self, alarm: Option<Alarm>) {
+        self.alarms.rival = alarm;
     }
 
-    /// Returns the encoded diagnostics of a DescribeReplica response.
-    pub fn diagnostics(&self, now: Instant) -> Option<Bytes> {
+    /// Returns the driver's part of the diagnostics in a DescribeReplica response.
+    pub fn diagnostics(&self, now: Instant) -> ReplicaDiagnostics {
         self.alarms.diagnostics(now, &self.replica)
     }
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use quorate_core::alarms::AlarmKind;
+use quorate_core::alarms::{Alarm, AlarmKind};
 use quorate_core::message::{ErrorCode, QuorumDescription};
 use quorate_core::{Epoch, Instant, NodeId};
 use quorate_driver::LeaderToken;
@@ -17,12 +17,14 @@ const FIRST_INTERVAL: Duration = Duration::from_millis(25);
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The time for which a deadline waits for the stored format before an alarm.
 const DEADLINE_WARNING: Duration = Duration::from_secs(10);
-const CLOCK_STOPPED: &str = "no deadline passes until the cluster has stored format 3. \
-    Upgrade and start all voters and observers, and check `max_format`";
+const CLOCK_STOPPED: &str = "no deadline passes until the cluster has stored format 3";
+const CLOCK_STOPPED_STEP: &str =
+    "Upgrade and start all voters and observers, and check `max_format`";
 const UNVERIFIED: &str = "this node joined with a database that may differ from the first leader's \
-    initial state, so it may serve rows of its own. Implement `App::digest`, which compares the \
-    states. Or call `Replicated::snapshot` on the leader, move this node's state and directory \
-    away, and let it join again";
+    initial state, so it may serve rows of its own";
+const UNVERIFIED_STEP: &str = "Implement `App::digest`, which compares the states. Or call \
+    `Replicated::snapshot` on the leader, move this node's state and directory away, and let it \
+    join again";
 /// An observer counts until it has not fetched for this long, so that it can restart.
 const OBSERVER_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -103,12 +105,17 @@ impl<R: Send + 'static> Sender<R> {
     async fn publish(&self, is_clock_stopped: bool) -> Option<QuorumDescription> {
         let divergence = self.reports.divergence();
         self.link.set_rivals(divergence.as_ref().map_or(&[], |it| &it.rivals));
-        let (at, message) = divergence.map(|it| (it.at, it.message)).unzip();
-        let mut alarms = self.link.deadlines.get().map_or(Vec::new(), |it| it.alarms());
-        alarms.extend(message.map(|message| (AlarmKind::StateDiverged, message)));
-        alarms.extend(is_clock_stopped.then(|| (AlarmKind::ClockStopped, CLOCK_STOPPED.into())));
+        let (at, diverged) = divergence.map(|found| (found.at, found.alarm)).unzip();
+        let deadlines = self.link.deadlines.get();
+        let mut alarms = deadlines.map_or(Vec::new(), |deadlines| deadlines.alarms(self.id));
+        alarms.extend(diverged);
+        if is_clock_stopped {
+            let kind = AlarmKind::ClockStopped;
+            alarms.push(Alarm::new(kind, self.id, CLOCK_STOPPED, CLOCK_STOPPED_STEP));
+        }
         if self.reports.is_unverified() {
-            alarms.push((AlarmKind::UnverifiedState, UNVERIFIED.into()));
+            let kind = AlarmKind::UnverifiedState;
+            alarms.push(Alarm::new(kind, self.id, UNVERIFIED, UNVERIFIED_STEP));
         }
         let (quorum, error) = self.handle.on_app_report(alarms).await?;
         self.link.status.send_if_modified(|status| {

@@ -1,5 +1,6 @@
 //! The thread of the [`Driver`]: it passes in what arrives on channels and carries out the actions.
 
+use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,9 +15,11 @@ use quorate_driver::snapshot_worker::SnapshotEvent;
 use quorate_driver::{NotAppended, Outcome};
 use quorate_network::{HostReport, Incoming, Listener, PeerEvent, Peers, Reply, SnapshotWanted};
 use quorate_rpc::create_snapshot::SnapshotAnswer;
+use quorate_rpc::diagnostics;
 use quorate_rpc::extension::ExtensionRequest;
 use quorate_rpc::server::{ServerContext, describe_replica};
 use quorate_rpc::stream::Mark;
+use quorate_wire::message::ReplicaDiagnostics;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::apply::ApplyThread;
@@ -30,6 +33,7 @@ use super::service_link::{ServiceLink, ServiceMessage};
 use super::stopping::{self, Abandoned};
 use crate::handle::Command;
 use crate::pending::{self, OutcomeSender};
+use crate::security::authentication_alarm;
 use crate::statistics::{Meters, NodeStatistics};
 
 /// The number of inputs taken from one channel in one turn.
@@ -262,7 +266,7 @@ impl DriverThread {
             Command::AppReport { alarms, reply } => {
                 drop(reply.send(self.driver.on_app_report(now, alarms)));
             }
-            Command::Rival(message) => self.driver.set_rival(message),
+            Command::Rival(alarm) => self.driver.set_rival(alarm),
             Command::WakeService => {
                 self.driver.on_service_input(quorate_driver::service::ServiceInput::Wake);
             }
@@ -275,13 +279,9 @@ impl DriverThread {
 
     fn statistics(&mut self, now: Instant) -> NodeStatistics {
         let description = self.driver.describe(now);
-        let mut diagnostics = Vec::from_iter(self.driver.diagnostics(now));
-        crate::security::add_alarm(&mut diagnostics, description.key.id, &self.peers);
-        let apply = self.apply_state(now);
-        apply.add_alarms(&mut diagnostics, description.key.id);
-        self.security.add_resources(&mut diagnostics, self.driver.storage_health().free_bytes);
+        let diagnostics = diagnostics::encode(self.diagnostics(now));
         NodeStatistics {
-            view: describe_replica(&description, diagnostics.pop(), &self.context.borrow()),
+            view: describe_replica(&description, Some(diagnostics), &self.context.borrow()),
             raft: self.driver.statistics(now),
             storage: self.driver.storage_health(),
             was_damaged_at_start: self.was_damaged_at_start,
@@ -292,10 +292,36 @@ impl DriverThread {
             loaded_snapshots: self.meters.loaded_snapshots.load(Ordering::Relaxed),
             driver_busy: self.meters.driver.total(),
             apply_busy: self.meters.apply.total(),
-            apply_task_age: apply.task_age,
+            apply_task_age: self.apply_task_age(now),
             outbound: self.peers.traffic(),
             inbound: self.listeners.iter().map(|it| (it.name().clone(), it.traffic())).collect(),
         }
+    }
+
+    /// The diagnostics that need no login, because the HTTP pages show them too.
+    fn diagnostics(&self, now: Instant) -> ReplicaDiagnostics {
+        let node = self.driver.replica().id();
+        let mut diagnostics = self.driver.diagnostics(now);
+        let alarms = authentication_alarm(node, &self.peers).into_iter();
+        let alarms = alarms.chain(self.apply_state(now).alarms(node));
+        diagnostics.alarms.extend(alarms.map(diagnostics::describe_alarm));
+        diagnostics.links = Some(self.peers.links());
+        if let Some(bytes) = self.driver.storage_health().free_bytes {
+            diagnostics.free_bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
+        }
+        if let Some(left) = self.security.certificate_time_left() {
+            diagnostics.certificate_left_ms = i64::try_from(left.as_millis()).unwrap_or(i64::MAX);
+        }
+        diagnostics
+    }
+
+    /// The encoded diagnostics for a client that may describe the cluster.
+    fn client_diagnostics(&self) -> Bytes {
+        let mut diagnostics = self.diagnostics(self.clock.now());
+        self.security.describe(&mut diagnostics, self.driver.replica().id());
+        diagnostics.has_found_damage =
+            self.was_damaged_at_start || self.driver.storage_health().damage_found > 0;
+        diagnostics::encode(diagnostics)
     }
 
     fn apply_task_age(&self, now: Instant) -> Option<Duration> {
@@ -407,10 +433,7 @@ impl DriverThread {
         self.submit_writes();
         let mut responses = self.driver.actions().responses.iter();
         let describes = responses.any(|(_, it, _)| matches!(it, Response::DescribeReplica(_)));
-        let apply = describes.then(|| self.apply_state(self.clock.now()));
-        let reports_damage = describes
-            && (self.was_damaged_at_start || self.driver.storage_health().damage_found > 0);
-        let free_bytes = if describes { self.driver.storage_health().free_bytes } else { None };
+        let diagnostics = describes.then(|| self.client_diagnostics());
         for (to, id, request) in self.driver.actions().acknowledgements.drain(..) {
             self.peers.acknowledge(to.id, id, request);
         }
@@ -422,14 +445,8 @@ impl DriverThread {
         actions.requests = requests;
         self.disk.dispatch(actions);
         for (reply, response, mut records) in actions.responses.drain(..) {
-            if let (Response::DescribeReplica(view), Some(apply)) = (&response, &apply) {
-                crate::security::add_alarm(&mut records, view.key.id, &self.peers);
-                self.security.describe(&mut records, view.key.id);
-                self.security.add_resources(&mut records, free_bytes);
-                apply.add_alarms(&mut records, view.key.id);
-                if reports_damage {
-                    records.iter_mut().for_each(quorate_rpc::diagnostics::add_damage);
-                }
+            if let Response::DescribeReplica(_) = response {
+                records.extend(diagnostics.clone());
             }
             reply.send(response, records);
         }

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use quorate_controller::CredentialView;
 use quorate_controller::secrets::is_secret_key;
+use quorate_core::alarms::{Alarm, AlarmKind};
 use quorate_core::{ListenerName, NodeId};
 use quorate_network::sasl::{
     self, CredentialSource, DelegationToken, ScramCredential, ScramMechanism,
@@ -87,14 +88,15 @@ pub(super) fn warnings(properties: &Properties, listeners: &Listeners) -> Vec<St
 }
 
 /// Returns the message with which a node reports its weaknesses to `doctor`, if it has any.
-pub(crate) fn weakness_alarm(node: NodeId, findings: &[Finding]) -> Option<String> {
+pub(crate) fn weakness_alarm(node: NodeId, findings: &[Finding]) -> Option<Alarm> {
     let mut weaknesses = findings.iter().filter(|finding| finding.impact == Impact::Weakness);
-    // The first sentence is the evidence, and the message has a size limit.
+    // The `doctor` of 0.1.5 takes the first sentence for the whole cause.
     let texts = weaknesses.by_ref().take(MAX_WEAKNESSES).map(|it| it.text.replace(". ", "; "));
     let causes = texts.collect::<Vec<_>>().join(", and ");
     let more = if weaknesses.next().is_some() { ", and more" } else { "" };
     let step = "Correct that node's settings as `quorate config check` says, and restart it";
-    (!causes.is_empty()).then(|| format!("node {node}: {causes}{more}. {step}"))
+    let cause = format!("node {node}: {causes}{more}");
+    (!causes.is_empty()).then(|| Alarm::new(AlarmKind::WeakSecurity, node, cause, step))
 }
 
 fn controller_mechanism(settings: &Settings) -> &str {

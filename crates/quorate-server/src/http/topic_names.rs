@@ -5,6 +5,9 @@
 
 use quorate_admin::FindingKind;
 use quorate_controller::Overview;
+use quorate_core::NodeId;
+use quorate_core::alarms::Alarm;
+use quorate_rpc::diagnostics::describe_alarm;
 use quorate_wire::message::{ClusterHealth, DescribedAlarm, DescribedPlan};
 
 use crate::text::HIDDEN;
@@ -49,8 +52,11 @@ fn hide_in_alarm(alarm: &mut DescribedAlarm) {
         ..0 => "the cluster".to_owned(),
         id => format!("broker {id}"),
     };
-    alarm.message =
-        format!("{subject} has this fault. Run `quorate doctor` for the details and the next step");
+    let kind = FindingKind::from_code(&alarm.code);
+    let cause = format!("{subject} has this fault");
+    let step = "Run `quorate doctor` for the details and the next step";
+    let hidden = describe_alarm(Alarm::new(kind, NodeId(alarm.node_id), cause, step));
+    (alarm.message, alarm.cause_bytes) = (hidden.message, hidden.cause_bytes);
 }
 
 fn hide_in_plan(plan: &mut DescribedPlan) {

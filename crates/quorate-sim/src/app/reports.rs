@@ -16,7 +16,7 @@ pub(super) fn exchange(
     for (id, reports) in nodes {
         let (request, on_response) = reports.report(*id);
         on_response(&leader.on_report(now, &request).expect("a valid report"));
-        reports.divergence().map_or(Ok(()), |divergence| Err(divergence.message))?;
+        reports.divergence().map_or(Ok(()), |divergence| Err(divergence.alarm.message()))?;
     }
     let members: Vec<_> = nodes.iter().map(|(id, _)| *id).collect();
     let mut records = Vec::from_iter(leader.next_level(now, &members, true));

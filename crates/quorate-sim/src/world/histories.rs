@@ -167,7 +167,7 @@ impl<W: Workload> World<'_, W> {
         let has_halted = replica.guards().any(|guard| guard == Guard::IntegrityFault);
         match alarm {
             Some(_) if self.other_history.is_some() => self.counters.hit_extra(Extra::TwoHistories),
-            Some(alarm) => self.fail("committed", format!("a false alarm: {}", alarm.message)),
+            Some(alarm) => self.fail("committed", format!("a false alarm: {}", alarm.message())),
             None if has_halted && self.has_wiped_founder() => self
                 .fail("separation", format!("n{} refuses its leader without the alarm", node + 1)),
             None => {}

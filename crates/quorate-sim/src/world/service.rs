@@ -91,7 +91,8 @@ impl<W: Workload> World<'_, W> {
         let process = machine.process.as_ref()?;
         let now = self.local(node, process);
         let description = process.driver.replica().describe(now);
-        Some(describe_replica(&description, process.driver.diagnostics(now), &process.context))
+        let diagnostics = quorate_rpc::diagnostics::encode(process.driver.diagnostics(now));
+        Some(describe_replica(&description, Some(diagnostics), &process.context))
     }
 
     /// Describes what the service and its clients have yet to recover in the quiet phase.

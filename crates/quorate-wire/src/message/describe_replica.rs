@@ -120,10 +120,10 @@ pub struct ReplicaDiagnostics {
     pub alarms: Vec<DescribedAlarm>,
     /// The latest leaders that the node has known since it started.
     pub leaders: Vec<DescribedLeader>,
-    /// The peers that the node has contacted recently. Quorate 0.1.0 does not report them.
+    /// The peers that the node has contacted recently.
     #[wire(tag = 0)]
     pub links: Option<Vec<DescribedLink>>,
-    /// The settings that all voters should share. Older releases do not report them.
+    /// The settings that all voters should share. Only a client that has logged in gets them.
     #[wire(tag = 1)]
     pub settings: Option<SharedSettings>,
     /// The voter pool, if this node leads and has one.
@@ -132,13 +132,16 @@ pub struct ReplicaDiagnostics {
     /// Whether this process has found damage in its directory, even if that is repaired.
     #[wire(tag = 3)]
     pub has_found_damage: bool,
-    /// The free space of the node's disk in bytes, or -1 if it is not known. Absent up to 0.1.4.
+    /// The free space of the node's disk in bytes, or -1 if it is not known.
     #[wire(tag = 4, default = -1)]
     pub free_bytes: i64,
     /// The milliseconds until a certificate expires that is due for renewal, or -1 if none is due.
-    /// It is 0 after the expiry. Absent up to 0.1.4.
+    /// It is 0 after the expiry.
     #[wire(tag = 5, default = -1)]
     pub certificate_left_ms: i64,
+    /// Whether the node is a voter with an empty log that waits for the others before it votes.
+    #[wire(tag = 6)]
+    pub is_empty_voter: bool,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
@@ -187,6 +190,9 @@ pub struct DescribedAlarm {
     pub node_id: i32,
     /// The evidence and the next step.
     pub message: String,
+    /// The number of bytes of `message` that are the evidence, or -1 from a node that runs 0.1.5.
+    #[wire(tag = 0, default = -1)]
+    pub cause_bytes: i32,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,

@@ -75,7 +75,7 @@ impl Executor {
             }
             self.pass.alarm = Some(format!(
                 "the move of {topic}-{} {harm}, and cannot be reverted, because a new replica stands \
-                 in for an old one. Remove the cause, or bring the old replicas back in sync",
+                 in for an old one",
                 planned.id.index
             ));
         } else if can_revert && self.is_running(turn) && forgets_directory(visit) {

@@ -44,32 +44,30 @@ impl Spares {
                 described.problem = Some(problem.to_owned());
                 unfit.push(format!("node {id} {problem}"));
                 if now.since(member.heard_at) > grace {
-                    let message = format!(
-                        "node {id} of the voter pool, at {address}, {problem}. Start it at that \
-                         address, or take it out of the pool on every node"
-                    );
-                    alarms.push(Alarm::new(AlarmKind::MissingPoolMember, id, message));
+                    let cause = format!("node {id} of the voter pool, at {address}, {problem}");
+                    let step = "Start it at that address, or take it out of the pool on every node";
+                    alarms.push(Alarm::new(AlarmKind::MissingPoolMember, id, cause, step));
                 }
                 if let Some((alias, since)) = member.unreached_alias()
                     && now.since(since) > grace
                 {
-                    let message = format!(
+                    let cause = format!(
                         "spare {id} runs at {address} and advertises {alias}, but the leader does \
-                         not reach it there. Correct that node's {}",
-                        wording("advertised.listeners", "advertised address")
+                         not reach it there",
                     );
-                    alarms.push(Alarm::new(AlarmKind::WrongAddress, id, message));
+                    let step = format!(
+                        "Correct that node's {}",
+                        wording("advertised.listeners", "advertised address"),
+                    );
+                    alarms.push(Alarm::new(AlarmKind::WrongAddress, id, cause, step));
                 }
             }
             pool.members.push(described);
         }
         if now.since(term.had_spare_at) > grace {
-            let message = format!(
-                "no spare is fit to replace a voter: {}. Start or repair a spare before the next \
-                 voter fails",
-                unfit.join(", ")
-            );
-            alarms.push(Alarm::new(AlarmKind::NoFitSpare, view.leader, message));
+            let cause = format!("no spare is fit to replace a voter: {}", unfit.join(", "));
+            let step = "Start or repair a spare before the next voter fails";
+            alarms.push(Alarm::new(AlarmKind::NoFitSpare, view.leader, cause, step));
         }
         PoolStatus { description: Some(pool), alarms }
     }
