@@ -61,8 +61,11 @@ macro_rules! apis {
         fn of_api(api: ApiKey, body: &Body) {
             match api {
                 $(ApiKey::$api => body.check::<$request>(),)*
+                _ => unreachable!("the list is complete"),
             }
         }
+
+        const _: () = assert!([$(ApiKey::$api),*].len() == ApiKey::ALL.len());
     };
 }
 
@@ -116,6 +119,12 @@ apis! {
     DescribeReplica DescribeReplicaRequest,
     CreateSnapshot CreateSnapshotRequest,
     AlterQuorum AlterQuorumRequest,
+    ReadIndex ReadIndexRequest,
+    TransferLeader TransferLeaderRequest,
+    ChecksumLog ChecksumLogRequest,
+    ProbePeers ProbePeersRequest,
+    DescribeBrokers DescribeBrokersRequest,
+    DescribeApply DescribeApplyRequest,
 }
 
 fn other_message(which: u8, version: u8, bytes: &Bytes) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_core::message::ErrorCode;
-use quorate_rpc::extension::{ExtensionApi, ExtensionRequest, ExtensionResponse, is_supported};
+use quorate_rpc::extension::{ExtensionRequest, ExtensionResponse, is_supported};
 use quorate_wire::message::{
     ApiKey, DEMOTED_CONFIG, DescribeBrokersResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResource, IncrementalAlterableConfig, PartitionCount,
@@ -405,7 +405,7 @@ fn outdated_program(connection: &Connection) -> Option<&'static str> {
     let versions = connection.versions();
     let is_quorate = versions.choose(ApiKey::DescribeReplica).is_some();
     let program = if is_quorate { "an older Quorate" } else { KAFKA };
-    (!is_supported(versions, ExtensionApi::DescribeBrokers)).then_some(program)
+    (!is_supported(versions, ApiKey::DescribeBrokers)).then_some(program)
 }
 
 /// Withdraws the advice to choose another leader if no voter is known to run Quorate.

@@ -86,7 +86,7 @@ impl Admin {
         let mut sources = Vec::new();
         for (at, view) in survey.views() {
             let connection = Connection::open(&self.connector, at, TIMEOUT).await?;
-            let api = quorate_rpc::extension::ExtensionApi::ChecksumLog;
+            let api = quorate_rpc::ApiKey::ChecksumLog;
             if quorate_rpc::extension::is_supported(connection.versions(), api) {
                 sources.push((view.node_id, Remote(at.clone(), connection)));
             }

@@ -31,7 +31,6 @@ use quorate_core::{Instant, Offset};
 pub use quorate_rpc::service::{
     ApiSpec, Authorizer, Features, Principal, RequestContext, ResponseFormat, ServiceRequest,
 };
-pub use quorate_rpc::{audit, extension::authorized_as};
 
 pub use self::context::{AppendError, Context};
 pub use self::host::{HostConfig, ServiceAction, ServiceHost, ServiceInput};

@@ -12,9 +12,11 @@ use quorate_core::Endpoint;
 use quorate_core::io::CorrelationId;
 use quorate_core::message::Unreachable;
 use quorate_core::read::MAX_IN_FLIGHT;
-use quorate_rpc::extension::{ExtensionApi, ExtensionRequest, ExtensionResponse, is_supported};
+use quorate_rpc::extension::EXTENSIONS;
+use quorate_rpc::extension::{ExtensionRequest, ExtensionResponse, is_supported};
 use quorate_rpc::server::ServerContext;
 use quorate_rpc::service::RequestContext;
+use quorate_wire::message::ApiKey;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -49,7 +51,7 @@ impl ServiceRoute {
     /// Passes a request to the node. `on_allowed` gets a request that is about to be delivered.
     pub(crate) fn call_extension(
         &self,
-        api: ExtensionApi,
+        api: ApiKey,
         frame: Frame,
         client: &RequestContext,
         server: &watch::Receiver<ServerContext>,
@@ -93,7 +95,7 @@ impl OpenCall {
 pub struct ExtensionCalls {
     settings: Arc<DialSettings>,
     results: mpsc::Sender<ExtensionResult>,
-    newest: BTreeMap<ExtensionApi, watch::Sender<Call>>,
+    newest: BTreeMap<ApiKey, watch::Sender<Call>>,
     tasks: JoinSet<()>,
 }
 
@@ -110,7 +112,7 @@ struct Call {
 impl Call {
     /// Whether this call lets `earlier` finish, instead of replacing it.
     fn overlaps(&self, earlier: &Call) -> bool {
-        self.request.api() == ExtensionApi::ReadIndex && self.endpoint == earlier.endpoint
+        self.request.api() == ApiKey::ReadIndex && self.endpoint == earlier.endpoint
     }
 }
 
@@ -121,7 +123,7 @@ impl ExtensionCalls {
         resolver: Resolver,
         connector: Connector,
     ) -> (ExtensionCalls, mpsc::Receiver<ExtensionResult>) {
-        let (results, receiver) = mpsc::channel(ExtensionApi::ALL.len());
+        let (results, receiver) = mpsc::channel(EXTENSIONS.len());
         let settings = Arc::new(DialSettings { config, resolver, connector });
         let (newest, tasks) = (BTreeMap::new(), JoinSet::new());
         (ExtensionCalls { settings, results, newest, tasks }, receiver)

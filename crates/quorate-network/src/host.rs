@@ -21,7 +21,8 @@ use std::time::Duration;
 use quorate_core::message::Unreachable;
 use quorate_core::{Endpoint, Epoch, NodeId};
 use quorate_rpc::api_versions;
-use quorate_rpc::extension::{ExtensionApi, is_supported};
+use quorate_rpc::extension::is_supported;
+use quorate_wire::message::ApiKey;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -73,7 +74,7 @@ impl Path {
         connection: &Connection,
         remote: SocketAddr,
     ) -> Option<Path> {
-        if !is_supported(&connection.versions, ExtensionApi::ReadIndex) {
+        if !is_supported(&connection.versions, ApiKey::ReadIndex) {
             return None;
         }
         Some(Path { endpoint: endpoint.clone(), local: connection.local_address().ok()?, remote })

@@ -23,7 +23,7 @@ use quorate_core::ids::ListenerName;
 use quorate_core::message::{AddVoterRequest, Request, Via};
 use quorate_rpc::ApiKey;
 use quorate_rpc::create_snapshot::{SnapshotAnswer, SnapshotWish};
-use quorate_rpc::extension::{ExtensionApi, api_of};
+use quorate_rpc::extension::api_of;
 use quorate_rpc::server::{
     Decoded, RequestError, ServerContext, decode_request_with_service, encode_response,
     encode_snapshot_answer, is_forced,
@@ -363,8 +363,7 @@ impl Server {
             if open.is_some() && mark != Some(Mark::Acknowledgement) {
                 return Err("a request arrived before the response to its Fetch".to_owned());
             }
-            let is_read =
-                destination.is_none() && api_of(&frame.bytes) == Some(ExtensionApi::ReadIndex);
+            let is_read = destination.is_none() && api_of(&frame.bytes) == Some(ApiKey::ReadIndex);
             if !is_read && !self.write_reads(&mut reads, (&mut reader, &mut stream), false).await? {
                 return Ok(NO_ANSWER);
             }
@@ -397,8 +396,7 @@ impl Server {
                 continue;
             }
             if let Some(route) = self.service.as_ref().filter(|_| is_read) {
-                let (api, client) =
-                    (ExtensionApi::ReadIndex, route.context(&self.config.name, caller));
+                let (api, client) = (ApiKey::ReadIndex, route.context(&self.config.name, caller));
                 reads.push_back(route.call_extension(api, frame, &client, &self.context, drop)?);
                 known = true;
                 continue;

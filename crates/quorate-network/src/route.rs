@@ -95,7 +95,7 @@ impl ServiceRoute {
     }
 
     pub(crate) fn find(&self, key: i16) -> Option<&ApiSpec> {
-        self.apis.iter().find(|spec| spec.key() == key)
+        self.apis.iter().find(|spec| spec.api.code() == key)
     }
 
     /// Delivers a request and waits for its response; `None` if the service closes it.

@@ -8,12 +8,12 @@ use quorate_core::message::{ErrorCode, KRaftVersion, Unreachable};
 use quorate_wire::EncodeError;
 use quorate_wire::frame::encode_request as frame;
 use quorate_wire::message::{
-    ApiKey, ApiVersion, ApiVersionsRequest, ApiVersionsResponse, ExtensionApi, FinalizedFeatureKey,
+    ApiKey, ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey,
     SupportedFeatureKey,
 };
 
 use crate::client::decode_answer;
-use crate::extension::belongs_to_service;
+use crate::extension::{EXTENSIONS, belongs_to_service};
 use crate::service::{ApiSpec, Features};
 
 /// The highest supported ApiVersions version. A new connection tries it first.
@@ -75,12 +75,12 @@ pub(crate) fn answer(
         };
     }
     let ours = request.client_software_name == SOFTWARE_NAME;
+    let extensions = EXTENSIONS.into_iter().filter(|api| !belongs_to_service(*api));
     // A service's entry replaces the Raft layer's.
-    let specs = SERVED.into_iter().map(ApiSpec::new).chain(service_apis.iter().cloned());
-    let extensions = ExtensionApi::ALL.iter().filter(|api| ours && !belongs_to_service(**api));
-    let extensions = extensions.copied().map(ApiSpec::extension);
-    let specs = specs.filter(|spec| ours || !spec.api.is_private()).chain(extensions);
-    let specs: BTreeMap<i16, ApiSpec> = specs.map(|spec| (spec.key(), spec)).collect();
+    let specs = SERVED.into_iter().chain(extensions).map(ApiSpec::new);
+    let specs = specs.chain(service_apis.iter().cloned());
+    let specs = specs.filter(|spec| ours || !spec.api.is_private());
+    let specs: BTreeMap<ApiKey, ApiSpec> = specs.map(|spec| (spec.api, spec)).collect();
     let ends = |levels: &RangeInclusive<i16>| (*levels.start(), *levels.end());
     let always = [
         (
@@ -126,9 +126,9 @@ pub(crate) fn answer(
     response
 }
 
-fn listed(spec @ ApiSpec { versions, .. }: &ApiSpec) -> ApiVersion {
+fn listed(ApiSpec { api, versions, .. }: &ApiSpec) -> ApiVersion {
     ApiVersion {
-        api_key: spec.key(),
+        api_key: api.code(),
         min_version: *versions.start(),
         max_version: *versions.end(),
         ..Default::default()

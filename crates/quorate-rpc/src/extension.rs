@@ -7,7 +7,6 @@ use quorate_core::message::ErrorCode;
 use quorate_core::read::Requester;
 use quorate_core::transfer::{TransferError, Transferred};
 use quorate_core::{Epoch, NodeId, Offset};
-pub use quorate_wire::message::ExtensionApi;
 use quorate_wire::message::{
     ApiKey, ChecksumLogRequest, ChecksumLogResponse, DescribeApplyRequest, DescribeApplyResponse,
     DescribeBrokersRequest, DescribeBrokersResponse, DescribedLink, ProbePeersRequest,
@@ -22,6 +21,16 @@ use crate::common::{check_cluster, directory_out, key_in};
 pub(crate) const VERSION: i16 = 0;
 pub(crate) const REQUEST_HEADER_VERSION: i16 = 2;
 pub(crate) const RESPONSE_HEADER_VERSION: i16 = 1;
+
+/// The APIs of [`ExtensionRequest`], in key order. Each has the one flexible version 0.
+pub const EXTENSIONS: [ApiKey; 6] = [
+    ApiKey::ReadIndex,
+    ApiKey::TransferLeader,
+    ApiKey::ChecksumLog,
+    ApiKey::ProbePeers,
+    ApiKey::DescribeBrokers,
+    ApiKey::DescribeApply,
+];
 
 /// The longest time that a leader gives the target of a transfer to catch up.
 pub const MAX_TRANSFER_TIMEOUT: Duration = Duration::from_secs(600);
@@ -65,7 +74,7 @@ pub enum ExtensionRequest {
 
 /// The response to an [`ExtensionRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::large_enum_variant, reason = "a Box would change a public type")]
+#[expect(clippy::large_enum_variant, reason = "the large responses are rare, and not stored")]
 pub enum ExtensionResponse {
     /// The leader's epoch and the read index.
     ReadIndex(Result<(Epoch, Offset), ErrorCode>),
@@ -82,47 +91,34 @@ pub enum ExtensionResponse {
 }
 
 /// The API of a request frame without its size prefix, if it is a supported extension API.
-pub fn api_of(frame: &[u8]) -> Option<ExtensionApi> {
+pub fn api_of(frame: &[u8]) -> Option<ApiKey> {
     let &[k1, k2, v1, v2] = frame.first_chunk()?;
-    ExtensionApi::from_code(i16::from_be_bytes([k1, k2]))
-        .filter(|_| i16::from_be_bytes([v1, v2]) == VERSION)
+    let key = i16::from_be_bytes([k1, k2]);
+    let api = EXTENSIONS.into_iter().find(|api| api.code() == key)?;
+    (i16::from_be_bytes([v1, v2]) == VERSION).then_some(api)
 }
 
 /// Whether a node serves this API only if its service lists it.
-pub(crate) fn belongs_to_service(api: ExtensionApi) -> bool {
-    api == ExtensionApi::DescribeBrokers
+pub(crate) fn belongs_to_service(api: ApiKey) -> bool {
+    api == ApiKey::DescribeBrokers
 }
 
 /// Whether a peer serves this API.
-pub fn is_supported(peer: &Versions, api: ExtensionApi) -> bool {
+pub fn is_supported(peer: &Versions, api: ApiKey) -> bool {
     peer.common(api.code(), &(VERSION..=VERSION)).is_some()
-}
-
-/// The API under whose name an [`Authorizer`](crate::service::Authorizer) checks a request.
-pub fn authorized_as(api: ExtensionApi) -> ApiKey {
-    match api {
-        // The checksum of a single record can reveal a secret in it.
-        ExtensionApi::ReadIndex | ExtensionApi::ChecksumLog => ApiKey::Fetch,
-        // Only voters send it, and each of them may fetch.
-        ExtensionApi::DescribeApply => ApiKey::Fetch,
-        ExtensionApi::ProbePeers | ExtensionApi::DescribeBrokers => ApiKey::DescribeReplica,
-        _ => ApiKey::AlterQuorum,
-    }
 }
 
 impl ExtensionRequest {
     /// The API that carries this request.
-    pub fn api(&self) -> ExtensionApi {
+    pub fn api(&self) -> ApiKey {
         match self {
-            ExtensionRequest::ReadIndex | ExtensionRequest::VoterReadIndex(_) => {
-                ExtensionApi::ReadIndex
-            }
-            ExtensionRequest::TransferLeader { .. } => ExtensionApi::TransferLeader,
-            ExtensionRequest::ChecksumLog { .. } => ExtensionApi::ChecksumLog,
-            ExtensionRequest::ProbePeers => ExtensionApi::ProbePeers,
-            ExtensionRequest::DescribeBrokers { .. } => ExtensionApi::DescribeBrokers,
+            ExtensionRequest::ReadIndex | ExtensionRequest::VoterReadIndex(_) => ApiKey::ReadIndex,
+            ExtensionRequest::TransferLeader { .. } => ApiKey::TransferLeader,
+            ExtensionRequest::ChecksumLog { .. } => ApiKey::ChecksumLog,
+            ExtensionRequest::ProbePeers => ApiKey::ProbePeers,
+            ExtensionRequest::DescribeBrokers { .. } => ApiKey::DescribeBrokers,
             ExtensionRequest::DescribeApply | ExtensionRequest::CheckFitness => {
-                ExtensionApi::DescribeApply
+                ApiKey::DescribeApply
             }
         }
     }
@@ -197,13 +193,13 @@ impl ExtensionRequest {
     /// # Errors
     /// The frame is malformed.
     pub fn decode(
-        api: ExtensionApi,
+        api: ApiKey,
         mut frame: Bytes,
         cluster_id: &str,
     ) -> Result<(i32, Result<ExtensionRequest, ErrorCode>), DecodeError> {
         let header = RequestHeader::decode(REQUEST_HEADER_VERSION, &mut frame)?;
         let (theirs, request) = match api {
-            ExtensionApi::ReadIndex => {
+            ApiKey::ReadIndex => {
                 let body = ReadIndexRequest::decode_exact(VERSION, frame)?;
                 let key = key_in(body.voter_id, body.voter_directory_id);
                 let request = match key.id.is_replica() && key.directory.is_some() {
@@ -217,7 +213,7 @@ impl ExtensionRequest {
                 };
                 (body.cluster_id, Ok(request))
             }
-            ExtensionApi::TransferLeader => {
+            ApiKey::TransferLeader => {
                 let body = TransferLeaderRequest::decode_exact(VERSION, frame)?;
                 let request = u64::try_from(body.timeout_ms).map(|ms| {
                     let timeout = Duration::from_millis(ms).min(MAX_TRANSFER_TIMEOUT);
@@ -225,18 +221,18 @@ impl ExtensionRequest {
                 });
                 (body.cluster_id, request.map_err(|_| ErrorCode::INVALID_REQUEST))
             }
-            ExtensionApi::ChecksumLog => {
+            ApiKey::ChecksumLog => {
                 let body = ChecksumLogRequest::decode_exact(VERSION, frame)?;
                 let (start, end) = (Offset(body.start_offset), Offset(body.end_offset));
                 let request = (Offset::ZERO <= start && start <= end)
                     .then_some(ExtensionRequest::ChecksumLog { start, end });
                 (body.cluster_id, request.ok_or(ErrorCode::INVALID_REQUEST))
             }
-            ExtensionApi::ProbePeers => {
+            ApiKey::ProbePeers => {
                 let body = ProbePeersRequest::decode_exact(VERSION, frame)?;
                 (body.cluster_id, Ok(ExtensionRequest::ProbePeers))
             }
-            ExtensionApi::DescribeApply => {
+            ApiKey::DescribeApply => {
                 let body = DescribeApplyRequest::decode_exact(VERSION, frame)?;
                 match body.is_fitness_check {
                     true => (body.cluster_id, Ok(ExtensionRequest::CheckFitness)),
@@ -289,15 +285,15 @@ impl ExtensionRequest {
 
 impl ExtensionResponse {
     /// Creates a response that has only an error.
-    pub fn rejection(api: ExtensionApi, error: ErrorCode) -> ExtensionResponse {
+    pub fn rejection(api: ApiKey, error: ErrorCode) -> ExtensionResponse {
         match api {
-            ExtensionApi::TransferLeader => {
+            ApiKey::TransferLeader => {
                 ExtensionResponse::TransferLeader(Err(TransferError::Rejected(error)))
             }
-            ExtensionApi::ChecksumLog => ExtensionResponse::ChecksumLog(Err(error)),
-            ExtensionApi::ProbePeers => ExtensionResponse::ProbePeers(Err(error)),
-            ExtensionApi::DescribeBrokers => ExtensionResponse::DescribeBrokers(Err(error)),
-            ExtensionApi::DescribeApply => ExtensionResponse::DescribeApply(Err(error)),
+            ApiKey::ChecksumLog => ExtensionResponse::ChecksumLog(Err(error)),
+            ApiKey::ProbePeers => ExtensionResponse::ProbePeers(Err(error)),
+            ApiKey::DescribeBrokers => ExtensionResponse::DescribeBrokers(Err(error)),
+            ApiKey::DescribeApply => ExtensionResponse::DescribeApply(Err(error)),
             _ => ExtensionResponse::ReadIndex(Err(error)),
         }
     }

@@ -15,8 +15,6 @@ use quorate_core::{Instant, ListenerName};
 use quorate_wire::message::{ApiKey, RequestHeader, ResponseHeader, response_header_version};
 use quorate_wire::{DecodeError, EncodeError, Message};
 
-use crate::extension::{self, ExtensionApi, authorized_as, belongs_to_service};
-
 /// The size limit of a request for the Raft replica. These name one partition, and are decoded on
 /// the Raft thread.
 pub const MAX_RAFT_REQUEST_BYTES: usize = 64 << 10;
@@ -34,26 +32,13 @@ pub struct ApiSpec {
     /// Whether requests overtake those of other APIs, and are handled even while the service has
     /// no append capacity.
     pub is_priority: bool,
-    /// If set, `api` is only the name under which this extension API is authorized.
-    extension: Option<ExtensionApi>,
 }
 
 impl ApiSpec {
     /// Describes `api` at all versions of the codec, with normal priority and no limit of its own.
     pub fn new(api: ApiKey) -> ApiSpec {
         let versions = api.versions();
-        ApiSpec { api, versions, max_bytes: usize::MAX, is_priority: false, extension: None }
-    }
-
-    /// Describes an extension API that a service handles.
-    pub fn extension(api: ExtensionApi) -> ApiSpec {
-        let versions = extension::VERSION..=extension::VERSION;
-        ApiSpec { versions, extension: Some(api), ..ApiSpec::new(authorized_as(api)) }
-    }
-
-    /// The key on the wire.
-    pub fn key(&self) -> i16 {
-        self.extension.map_or(self.api.code(), ExtensionApi::code)
+        ApiSpec { api, versions, max_bytes: usize::MAX, is_priority: false }
     }
 
     /// Sets [`is_priority`](ApiSpec::is_priority). Use it for small requests such as heartbeats.
@@ -152,13 +137,10 @@ pub trait Authorizer: Send + Sync {
     /// The error code of the response, usually CLUSTER_AUTHORIZATION_FAILED.
     fn authorize(&self, api: ApiKey, context: &RequestContext) -> Result<(), ErrorCode>;
 
-    /// Checks a request of an extension API, as the API under whose name it is authorized.
-    fn authorize_extension(
-        &self,
-        api: ExtensionApi,
-        context: &RequestContext,
-    ) -> Result<(), ErrorCode> {
-        self.authorize(authorized_as(api), context)
+    /// Checks a request of a private API that is [authorized as](ApiKey::authorized_as) another.
+    /// Override it only to log the API's own name.
+    fn authorize_extension(&self, api: ApiKey, context: &RequestContext) -> Result<(), ErrorCode> {
+        self.authorize(api.authorized_as(), context)
     }
 }
 
@@ -166,7 +148,6 @@ pub trait Authorizer: Send + Sync {
 #[derive(Clone)]
 pub struct ServiceRequest {
     context: RequestContext,
-    key: i16,
     format: ResponseFormat,
     client_id: Option<String>,
     frame: Bytes,
@@ -181,22 +162,14 @@ impl ServiceRequest {
     /// The API key is unknown, or the header does not decode.
     pub fn parse(frame: Bytes, context: RequestContext) -> Result<ServiceRequest, DecodeError> {
         let mut body = frame.clone();
-        let extension = extension::api_of(&frame).filter(|api| belongs_to_service(*api));
-        let header = match extension {
-            Some(_) => RequestHeader::decode(extension::REQUEST_HEADER_VERSION, &mut body)?,
-            None => RequestHeader::read(&mut body)?,
-        };
-        let key = header.request_api_key;
-        // An extension API has the same headers as the API under whose name it is authorized.
-        let api = extension.map(authorized_as).or(ApiKey::from_code(key));
+        let header = RequestHeader::read(&mut body)?;
         let format = ResponseFormat {
-            api: api.expect("`read` rejects unknown keys"),
+            api: ApiKey::from_code(header.request_api_key).expect("`read` rejects unknown keys"),
             version: header.request_api_version,
             correlation_id: header.correlation_id,
         };
         Ok(ServiceRequest {
             context,
-            key,
             format,
             client_id: header.client_id,
             frame,
@@ -222,12 +195,6 @@ impl ServiceRequest {
     /// The API key.
     pub fn api(&self) -> ApiKey {
         self.format.api
-    }
-
-    /// The key on the wire. For an [extension API](ApiSpec::extension), it is not that of
-    /// [`ServiceRequest::api`].
-    pub fn key(&self) -> i16 {
-        self.key
     }
 
     /// The API version.

@@ -114,6 +114,7 @@ macro_rules! apis {
     ($($(#[doc = $doc:literal])* $api:ident = $key:literal, $request:ident, $response:ident;)*) => {
         /// An API that the codec supports.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[non_exhaustive]
         pub enum ApiKey {
             $($(#[doc = $doc])* $api = $key,)*
         }
@@ -278,12 +279,38 @@ apis! {
     CreateSnapshot = 31001, CreateSnapshotRequest, CreateSnapshotResponse;
     /// Moves to a target voter set, one voter at a time. Private to Quorate.
     AlterQuorum = 31002, AlterQuorumRequest, AlterQuorumResponse;
+    /// Requests a confirmed read index from the leader. Private to Quorate.
+    ReadIndex = 31003, ReadIndexRequest, ReadIndexResponse;
+    /// Transfers the leadership to a chosen voter. Private to Quorate.
+    TransferLeader = 31004, TransferLeaderRequest, TransferLeaderResponse;
+    /// Requests the checksum of a range of committed records. Private to Quorate.
+    ChecksumLog = 31005, ChecksumLogRequest, ChecksumLogResponse;
+    /// Makes a node try to connect to each other voter. Private to Quorate.
+    ProbePeers = 31006, ProbePeersRequest, ProbePeersResponse;
+    /// Requests the active controller's view of the brokers. Private to Quorate.
+    DescribeBrokers = 31007, DescribeBrokersRequest, DescribeBrokersResponse;
+    /// Requests the progress of a node's state machine. Private to Quorate.
+    DescribeApply = 31008, DescribeApplyRequest, DescribeApplyResponse;
 }
 
 impl ApiKey {
     /// Whether ApiVersions advertises the API only to Quorate's own clients.
     pub fn is_private(self) -> bool {
-        matches!(self, ApiKey::DescribeReplica | ApiKey::CreateSnapshot | ApiKey::AlterQuorum)
+        self >= ApiKey::DescribeReplica
+    }
+
+    /// The API whose permission a request of this one needs. An authorizer of the Raft layer sees
+    /// only these, so a new private API cannot escape the rules of an existing one.
+    pub fn authorized_as(self) -> ApiKey {
+        match self {
+            // The checksum of a single record can reveal a secret in it.
+            ApiKey::ReadIndex | ApiKey::ChecksumLog => ApiKey::Fetch,
+            // Only voters send it, and each of them may fetch.
+            ApiKey::DescribeApply => ApiKey::Fetch,
+            ApiKey::ProbePeers | ApiKey::DescribeBrokers => ApiKey::DescribeReplica,
+            ApiKey::TransferLeader => ApiKey::AlterQuorum,
+            other => other,
+        }
     }
 }
 

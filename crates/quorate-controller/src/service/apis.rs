@@ -76,8 +76,7 @@ static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         raft::<RemoveRaftVoterRequest>(),
         stateless(controllers::unregister).forwardable(),
         Route {
-            spec: ApiSpec::extension(ExtensionApi::DescribeBrokers)
-                .limit(describe_brokers::MAX_REQUEST_BYTES),
+            spec: ApiSpec::new(ApiKey::DescribeBrokers).limit(describe_brokers::MAX_REQUEST_BYTES),
             handle: Box::new(describe_brokers::handle),
             encode_error: describe_brokers::encode_error,
             is_direct: true,
@@ -101,7 +100,7 @@ pub(crate) fn dispatch(
 ) -> Result<(), i16> {
     let route = ROUTES
         .iter()
-        .find(|route| route.spec.key() == request.key())
+        .find(|route| route.spec.api == request.api())
         .filter(|route| if envelope.is_some() { route.is_forwardable } else { route.is_direct })
         .ok_or(code::INVALID_REQUEST)?;
     if !route.spec.versions.contains(&request.version()) {

@@ -1,10 +1,10 @@
 //! The audit lines of changes, which name the client of the request that is being handled.
 
-use quorate_driver::service::audit::name;
 use quorate_driver::service::{Principal, RequestContext};
 use quorate_maintenance::flags;
 use quorate_metadata::values::parse_bool;
 use quorate_metadata::{Acl, BROKER_RESOURCE, TOPIC_RESOURCE};
+use quorate_rpc::audit::name;
 use quorate_wire::metadata::MetadataRecord;
 
 use crate::settings::resource::is_public;
@@ -21,7 +21,7 @@ pub(crate) struct Requester {
 /// Logs fields and a message, with the client of a [`Turn`] if it has one.
 macro_rules! audit {
     ($level:ident: $turn:expr, $($fields:tt)*) => {{
-        use quorate_driver::service::audit::{CHANGES, principal};
+        use quorate_rpc::audit::{CHANGES, principal};
         let requester = $turn.requester.as_ref();
         tracing::event!(
             target: CHANGES,

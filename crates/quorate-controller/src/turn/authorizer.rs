@@ -10,11 +10,9 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::message::ErrorCode;
-use quorate_driver::service::{
-    Authorizer, Principal, RequestContext, ServiceRequest, authorized_as,
-};
+use quorate_driver::service::{Authorizer, Principal, RequestContext, ServiceRequest};
 use quorate_metadata::{Acl, Acls};
-use quorate_wire::message::{ApiKey, ExtensionApi};
+use quorate_wire::message::ApiKey;
 
 use self::log::{Log, Need};
 use self::rules::Rule;
@@ -52,16 +50,12 @@ impl StandardAuthorizer {
         let _old = std::mem::replace(&mut *lock(&self.acls), acls);
     }
 
-    fn client(
-        &self,
-        api: ApiKey,
-        extension: Option<ExtensionApi>,
-        context: &RequestContext,
-    ) -> Client {
+    fn client(&self, api: ApiKey, context: &RequestContext) -> Client {
         let principal = principal_text(&context.principal);
         let is_super_user = self.super_users.contains(&principal);
         let acls = if is_super_user { None } else { lock(&self.acls).clone() };
-        let api_name = extension.map_or(api.name(), ExtensionApi::name);
+        let api_name = api.name();
+        let api = api.authorized_as();
         Client { api, api_name, context: context.clone(), principal, is_super_user, acls }
     }
 
@@ -143,16 +137,11 @@ impl StandardAuthorizer {
 
 impl Authorizer for StandardAuthorizer {
     fn authorize(&self, api: ApiKey, context: &RequestContext) -> Result<(), ErrorCode> {
-        self.admit(&self.client(api, None, context)).map_err(|error| ErrorCode(error.code))
+        self.admit(&self.client(api, context)).map_err(|error| ErrorCode(error.code))
     }
 
-    fn authorize_extension(
-        &self,
-        api: ExtensionApi,
-        context: &RequestContext,
-    ) -> Result<(), ErrorCode> {
-        let client = self.client(authorized_as(api), Some(api), context);
-        self.admit(&client).map_err(|error| ErrorCode(error.code))
+    fn authorize_extension(&self, api: ApiKey, context: &RequestContext) -> Result<(), ErrorCode> {
+        self.authorize(api, context)
     }
 }
 
@@ -176,6 +165,7 @@ impl Decision<'_> {
 
 /// The sender of a request, with the ACLs that apply to the whole request.
 struct Client {
+    /// The API whose rule applies.
     api: ApiKey,
     /// The name in the log. An extension API has its own.
     api_name: &'static str,
@@ -194,8 +184,7 @@ impl Access {
         request: &ServiceRequest,
     ) -> Access {
         Access(authorizer.map(|authorizer| {
-            let extension = ExtensionApi::from_code(request.key());
-            (authorizer.clone(), authorizer.client(request.api(), extension, request.context()))
+            (authorizer.clone(), authorizer.client(request.api(), request.context()))
         }))
     }
 

@@ -1,8 +1,8 @@
 //! Requests that the controller passes to the local Raft layer.
 
 use bytes::Bytes;
-use quorate_driver::service::audit::name;
 use quorate_driver::service::{CallError, Context, ServiceRequest};
+use quorate_rpc::audit::name;
 use quorate_wire::Message;
 use quorate_wire::message::{
     AddRaftVoterRequest, ApiKey, DescribeQuorumRequest, RemoveRaftVoterRequest, Request,

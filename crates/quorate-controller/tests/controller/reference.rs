@@ -4,6 +4,7 @@ use quorate_controller::{Controller, Hooks};
 use quorate_core::message::code::*;
 use quorate_driver::service::{ApiSpec, Service};
 use quorate_rpc::api_versions::SERVED;
+use quorate_rpc::extension::EXTENSIONS;
 use quorate_wire::message::*;
 
 use crate::fixtures::*;
@@ -33,7 +34,7 @@ fn is_forwardable(api: ApiKey, version: i16) -> bool {
 #[test]
 fn the_reference_lists_every_api() {
     let mut apis = Controller::new(config(), Hooks::default()).apis();
-    apis.retain(|spec| ExtensionApi::from_code(spec.key()).is_none());
+    apis.retain(|spec| !EXTENSIONS.contains(&spec.api));
     apis.extend(SERVED.map(ApiSpec::new));
     apis.sort_by_key(|spec| spec.api.code());
     apis.dedup_by_key(|spec| spec.api);
@@ -43,7 +44,7 @@ fn the_reference_lists_every_api() {
         let forwarded = if is_forwardable(spec.api, max) { "yes" } else { "no" };
         format!("| {} | {} | {versions} | {forwarded} ", spec.api.code(), spec.api.name())
     });
-    let extensions = ExtensionApi::ALL.iter();
+    let extensions = EXTENSIONS.iter();
     let expected = expected
         .chain(extensions.map(|api| format!("| {} | {} | 0 | no ", api.code(), api.name())));
     let rows = REFERENCE.lines().skip_while(|line| !line.starts_with('|')).skip(2);

@@ -3,59 +3,6 @@
 use super::DescribedLink;
 use crate::codec::{UnknownTags, Wire};
 
-/// A private API that is not an [`ApiKey`](super::ApiKey), because that enum is exhaustive. Each
-/// has the one flexible version 0. Only Quorate's clients see these APIs in ApiVersions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
-pub enum ExtensionApi {
-    /// Requests a confirmed read index from the leader.
-    ReadIndex = 31003,
-    /// Transfers the leadership to a chosen voter.
-    TransferLeader = 31004,
-    /// Requests the checksum of a range of committed records.
-    ChecksumLog = 31005,
-    /// Makes a node try to connect to each other voter.
-    ProbePeers = 31006,
-    /// Requests the active controller's view of the brokers. A service handles it, not the node.
-    DescribeBrokers = 31007,
-    /// Requests the progress of a node's state machine.
-    DescribeApply = 31008,
-}
-
-impl ExtensionApi {
-    /// All extension APIs, in key order.
-    pub const ALL: &[ExtensionApi] = &[
-        ExtensionApi::ReadIndex,
-        ExtensionApi::TransferLeader,
-        ExtensionApi::ChecksumLog,
-        ExtensionApi::ProbePeers,
-        ExtensionApi::DescribeBrokers,
-        ExtensionApi::DescribeApply,
-    ];
-
-    /// Returns the API with this key.
-    pub fn from_code(key: i16) -> Option<ExtensionApi> {
-        ExtensionApi::ALL.iter().copied().find(|api| api.code() == key)
-    }
-
-    /// The key on the wire.
-    pub fn code(self) -> i16 {
-        self as i16
-    }
-
-    /// The API's name.
-    pub fn name(self) -> &'static str {
-        match self {
-            ExtensionApi::ReadIndex => "ReadIndex",
-            ExtensionApi::TransferLeader => "TransferLeader",
-            ExtensionApi::ChecksumLog => "ChecksumLog",
-            ExtensionApi::ProbePeers => "ProbePeers",
-            ExtensionApi::DescribeBrokers => "DescribeBrokers",
-            ExtensionApi::DescribeApply => "DescribeApply",
-        }
-    }
-}
-
 /// Requests an offset above every record that was committed before the request was sent.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 31003, versions = 0..=0, flexible = 0..)]

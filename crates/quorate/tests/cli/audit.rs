@@ -45,7 +45,7 @@ fn backups_transfers_and_voter_changes_name_their_client_by_default() {
     let removal = RemoveRaftVoterRequest { voter_id: 7, voter_directory_id, ..Default::default() };
     connection.send(&RemoveRaftVoterRequest { cluster_id: None, ..removal }).unwrap();
     home.wait_for(&(line("request to remove a voter") + " voter=7"));
-    for api in [ExtensionApi::ChecksumLog, ExtensionApi::TransferLeader] {
+    for api in [ApiKey::ChecksumLog, ApiKey::TransferLeader] {
         crate::authorization::is_extension_denied(&home, api);
     }
     home.wait_for(&line("request for checksums of the log"));

@@ -5,6 +5,7 @@ use quorate_core::message::ErrorCode;
 use quorate_core::message::code::{CLUSTER_AUTHORIZATION_FAILED, UNKNOWN_SERVER_ERROR};
 use quorate_core::{NodeId, Offset};
 use quorate_rpc::api_versions::SERVED;
+use quorate_rpc::extension::EXTENSIONS;
 use quorate_rpc::extension::{ExtensionRequest, ExtensionResponse};
 use quorate_wire::message::*;
 
@@ -63,7 +64,7 @@ pub(crate) fn set_level(connection: &mut BlockingConnection, logger: &str, level
     assert_eq!(connection.send(&request).unwrap().responses[0].error_code, 0);
 }
 
-pub(crate) fn is_extension_denied(home: &Home, api: ExtensionApi) -> bool {
+pub(crate) fn is_extension_denied(home: &Home, api: ApiKey) -> bool {
     let requests = [
         ExtensionRequest::ReadIndex,
         ExtensionRequest::TransferLeader { to: NodeId(1), timeout: TIMEOUT },
@@ -119,7 +120,7 @@ fn each_raft_and_private_api_needs_its_permission_and_no_other() {
         ),
     ];
     let mut rest: Vec<_> = SERVED.iter().map(|api| api.name()).collect();
-    rest.extend(ExtensionApi::ALL.iter().map(|api| api.name()));
+    rest.extend(EXTENSIONS.iter().map(|api| api.name()));
     for (needed, implying, names) in table {
         rest.retain(|name| !names.split(' ').any(|it| it == *name));
         let others = (3..=15).filter(|it| *it != needed && !implying.contains(it)).collect();
@@ -131,7 +132,7 @@ fn each_raft_and_private_api_needs_its_permission_and_no_other() {
                 let was_denied = match SERVED.into_iter().find(|api| api.name() == name) {
                     Some(api) => error_code(&mut connection, api) == CLUSTER_AUTHORIZATION_FAILED,
                     None => {
-                        let api = ExtensionApi::ALL.iter().find(|api| api.name() == name);
+                        let api = EXTENSIONS.iter().find(|api| api.name() == name);
                         is_extension_denied(&home, *api.unwrap())
                     }
                 };

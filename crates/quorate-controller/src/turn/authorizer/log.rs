@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Mutex;
 
 use quorate_core::RateLimit;
-use quorate_driver::service::audit::{self, DECISIONS};
+use quorate_rpc::audit::{self, DECISIONS};
 use tracing::{Level, event, warn};
 
 use super::{Client, Decision, Operation, Resource, lock};

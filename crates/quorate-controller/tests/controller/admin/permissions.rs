@@ -5,6 +5,7 @@ use std::fmt::Debug;
 
 use quorate_core::message::code::*;
 use quorate_driver::service::{Principal, Service};
+use quorate_rpc::extension::EXTENSIONS;
 use quorate_wire::Uuid;
 
 use super::acls::add;
@@ -58,9 +59,9 @@ fn rows() -> Vec<Row> {
         raft(ApiKey::BeginQuorumEpoch),
         raft(ApiKey::EndQuorumEpoch),
         raft(ApiKey::UpdateRaftVoter),
-        extension(ExtensionApi::ReadIndex),
-        extension(ExtensionApi::ChecksumLog),
-        extension(ExtensionApi::DescribeApply),
+        extension(ApiKey::ReadIndex),
+        extension(ApiKey::ChecksumLog),
+        extension(ApiKey::DescribeApply),
         service(envelope(&ApiVersionsRequest::default())),
         service(BrokerRegistrationRequest::default()),
         service(BrokerHeartbeatRequest::default()),
@@ -74,7 +75,7 @@ fn rows() -> Vec<Row> {
     let reads = vec![
         raft(ApiKey::DescribeQuorum),
         raft(ApiKey::DescribeReplica),
-        extension(ExtensionApi::ProbePeers),
+        extension(ApiKey::ProbePeers),
         describe_brokers(),
         service(DescribeQuorumRequest::default()),
         service(DescribeAclsRequest::default()),
@@ -88,7 +89,7 @@ fn rows() -> Vec<Row> {
         raft(ApiKey::UpdateFeatures),
         raft(ApiKey::AlterQuorum),
         raft(ApiKey::CreateSnapshot),
-        extension(ExtensionApi::TransferLeader),
+        extension(ApiKey::TransferLeader),
         service(AddRaftVoterRequest::default()),
         service(RemoveRaftVoterRequest::default()),
         service(UpdateFeaturesRequest::default()),
@@ -174,9 +175,9 @@ fn each_api_needs_its_permission_and_no_other() {
 #[test]
 fn each_served_api_has_a_row_and_all_others_are_denied() {
     let h = secured(&[]);
-    let own = h.controller().apis().into_iter().map(|spec| spec.key());
+    let own = h.controller().apis().into_iter().map(|spec| spec.api.code());
     let raft = quorate_rpc::api_versions::SERVED.map(ApiKey::code);
-    let extensions = ExtensionApi::ALL.iter().map(|api| api.code());
+    let extensions = EXTENSIONS.iter().map(|api| api.code());
     let served: BTreeSet<_> = own.chain(raft).chain(extensions).collect();
     assert_eq!(rows().iter().map(|row| row.key).collect::<BTreeSet<_>>(), served);
     for &api in ApiKey::ALL.iter().filter(|api| !served.contains(&api.code())) {
@@ -204,14 +205,14 @@ fn raft(api: ApiKey) -> Row {
     row(api.code(), api.name().to_owned(), move |h| vec![admit(h, "app", api) == 0])
 }
 
-fn extension(api: ExtensionApi) -> Row {
+fn extension(api: ApiKey) -> Row {
     row(api.code(), api.name().to_owned(), move |h| {
         vec![h.controller().authorizer().unwrap().authorize_extension(api, &context("app")).is_ok()]
     })
 }
 
 fn describe_brokers() -> Row {
-    let api = ExtensionApi::DescribeBrokers;
+    let api = ApiKey::DescribeBrokers;
     row(api.code(), api.name().to_owned(), |h| {
         let request = quorate_rpc::extension::ExtensionRequest::DescribeBrokers { only: None };
         h.principal = Principal::new("User", "app");
@@ -246,7 +247,7 @@ fn service<R: Request<Response: Debug> + Debug + 'static>(request: R) -> Row {
         if response.error_code != INVALID_REQUEST {
             routes.push(is_allowed(response.response_data.filter(|data| !data.is_empty())));
         }
-        if h.controller().apis().iter().any(|spec| spec.key() == R::API.code()) {
+        if h.controller().apis().iter().any(|spec| spec.api.code() == R::API.code()) {
             // The forwarded request may have deleted it.
             create(h, topic("t", 1, 1));
             h.principal = Principal::new("User", "app");
