@@ -37,6 +37,33 @@ fn is_url_with_login(key: &str, value: &str) -> bool {
 
 /// After a stray backslash, the next line of a properties file is part of the value.
 fn has_absorbed_secret(value: &str) -> bool {
+    has_secret_assignment(value) || has_secret_key_with_other_separator(value)
+}
+
+/// A properties file also separates a key from its value by a colon or a space. Host names and
+/// paths have these too, so only a word that ends like one of Kafka's secret keys counts.
+fn has_secret_key_with_other_separator(value: &str) -> bool {
+    const ENDINGS: [&str; 8] = [
+        ".password",
+        ".passphrase",
+        ".secret",
+        ".jaas.config",
+        ".keystore.key",
+        ".master.key",
+        ".secret.key",
+        ".credentials",
+    ];
+    let value = value.to_ascii_lowercase();
+    value.match_indices([':', ' ', '\t']).any(|(at, separator)| {
+        let (key, rest) = (&value[..at], &value[at + 1..]);
+        let next_word = rest.split(',').next().unwrap_or(rest);
+        let is_address =
+            separator == ":" && key.ends_with(".secret") && next_word.parse::<u16>().is_ok();
+        !is_address && ENDINGS.iter().any(|ending| key.ends_with(ending))
+    })
+}
+
+fn has_secret_assignment(value: &str) -> bool {
     let Some((assignments, _)) = value.rsplit_once('=') else { return false };
     // A key is the word before an `=`, or a word with a dot, as in `ssl.key.password: a=`. Other
     // words can be harmless, as in `OU=Secret Ops,O=x`.
@@ -58,6 +85,19 @@ mod tests {
         }
         for value in ["a ssl.key.password: b=", "a ssl.key.password b=c"] {
             assert!(is_secret("ssl.enabled.protocols", value), "{value}");
+        }
+        for value in [
+            "TLSv1.3ssl.key.password: hunter2",
+            "/data/kraftssl.keystore.password 1234",
+            "a,ssl.key.password:1234",
+            "xdelegation.token.secret.key\tabc",
+        ] {
+            assert!(is_secret("ssl.enabled.protocols", value), "{value}");
+        }
+        for value in
+            ["certificates.corp:9093", "C://vault.secret:9093,B://b:9092", "/my.secrets/a b"]
+        {
+            assert!(!is_secret("listeners", value), "{value}");
         }
         for value in ["User:OU=Secret Ops,O=x", "User:CN=certificate-manager,O=x", "/secrets/a=b"] {
             assert!(!is_secret("super.users", value), "{value}");
