@@ -158,11 +158,9 @@ groups:
           description: The node replaces the data by itself. Check its disk.
           runbook: docs/operating/alerts.md#quoratedamageddata
       - alert: QuorateFencedBrokers
-        # Releases up to 0.1.4 do not count the retired brokers.
         expr: >-
           max by (job) (
-          (quorate_controller_fenced_brokers - quorate_controller_retired_brokers
-          or quorate_controller_fenced_brokers)
+          (quorate_controller_fenced_brokers - quorate_controller_retired_brokers)
           and quorate_controller_active == 1) > 0
         for: 10m
         labels: {severity: warning}

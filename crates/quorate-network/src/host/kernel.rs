@@ -2,6 +2,8 @@
 //!
 //! The socket option `TCP_INFO` has the same data, but needs unsafe code. A query names one
 //! connection, so its cost does not depend on the number of sockets. It needs no privilege.
+//!
+//! The crate `netlink-packet-sock-diag` would reject the shorter `tcp_info` of Linux before 5.4.
 
 use std::io::{self, Read as _};
 use std::net::{IpAddr, SocketAddr};

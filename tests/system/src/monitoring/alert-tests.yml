@@ -11,6 +11,7 @@ tests:
       - {series: 'quorate_raft_state{job="quorate",instance="a",state="leader"}', values: 1x90}
       - {series: 'quorate_controller_offline_partitions{job="quorate",instance="a"}', values: 0x90}
       - {series: 'quorate_controller_fenced_brokers{job="quorate",instance="a"}', values: 0x90}
+      - {series: 'quorate_controller_retired_brokers{job="quorate",instance="a"}', values: 0x90}
       - {series: 'quorate_controller_unclean_elections_total{job="quorate",instance="a"}', values: 0x90}
       # A demoted broker, the imbalance that it causes, real crashes and one false alarm.
       - {series: 'quorate_controller_broker_demoted{job="quorate",instance="a",broker="1"}', values: 1x90}
@@ -231,6 +232,7 @@ tests:
       - {series: 'quorate_ready{job="quorate",instance="a"}', values: 1x90}
       - {series: 'quorate_controller_active{job="quorate",instance="a"}', values: 1x90}
       - {series: 'quorate_controller_fenced_brokers{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_controller_retired_brokers{job="quorate",instance="a"}', values: 0x90}
     promql_expr_test:
       - expr: *firing
         eval_time: 11m

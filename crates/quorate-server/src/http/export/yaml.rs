@@ -1,4 +1,6 @@
 //! Reads YAML or JSON into a tree of limited size. YAML's scalars stay text, except for nulls.
+//!
+//! A Serde library would infer their types, and so turn a label such as `1.10` into `1.1`.
 
 use std::collections::HashMap;
 

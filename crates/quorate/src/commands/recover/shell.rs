@@ -12,6 +12,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
 use crate::failure::Failure;
 use crate::terminal::note;
 
@@ -138,24 +140,23 @@ fn is_inert(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"_.:@/-".contains(&byte)
 }
 
+/// Escapes every byte but the inert ones, `=` and `,`.
 fn encode(word: &str) -> String {
-    let is_kept = |byte| is_inert(byte) || b"=,".contains(&byte);
-    let parts = word
-        .bytes()
-        .map(|it| if is_kept(it) { char::from(it).into() } else { format!("%{it:02X}") });
-    parts.collect()
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'_')
+        .remove(b'.')
+        .remove(b':')
+        .remove(b'@')
+        .remove(b'/')
+        .remove(b'-')
+        .remove(b'=')
+        .remove(b',');
+    utf8_percent_encode(word, ESCAPED).to_string()
 }
 
 /// Undoes the encoding of one word.
 pub(super) fn decode(word: &str) -> Option<String> {
-    let mut parts = word.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend(rest.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
+    percent_decode_str(word).decode_utf8().ok().map(String::from)
 }
 
 /// Splits a command at spaces outside single or double quotes.
