@@ -3,6 +3,13 @@
 //!
 //! Differs from Kafka, which forgets its high watermark at a restart, and compares only offsets and
 //! epochs.
+//!
+//! **A leader with another history, from end to end.** `driver/driver/history.rs` has
+//! `storage/committed.rs` store the committed offset. After a restart, this module compares the
+//! batch before that offset with the leader's, and never truncates the batch.
+//! `core/history/snapshot.rs` checks a leader that has only a snapshot. After a contradiction,
+//! `core/contradiction.rs` halts the node or lets it go on, and `storage/contradiction.rs` stores
+//! the contradiction.
 
 mod snapshot;
 

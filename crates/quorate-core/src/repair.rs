@@ -10,6 +10,13 @@
 //!
 //! Differs from Kafka, which truncates a damaged log and votes with the rest, and forgets its vote
 //! with the `quorum-state` file.
+//!
+//! **A repair, from end to end.** At startup, `storage/recovery/plan.rs` compares the log with the
+//! position in `storage/synced.rs`. If synced data is missing, `storage/repair.rs` marks the
+//! directory, and `core/guard.rs` withholds votes until this module finds the log restored. In a
+//! running node, `storage/scrub.rs` or a read finds the damage. The driver then covers the damaged
+//! range with a snapshot, or the node reopens its directory and replaces the threads in
+//! `node/runtime/disk.rs`.
 
 mod empty;
 

@@ -8,6 +8,10 @@
 //! firewall can forget a single flow. Silence is therefore confirmed with attempts to connect, which
 //! are independent of each other. Those alone would not do either, because the kernel ignores them
 //! once the accept queue of a paused process is full.
+//!
+//! **The loss of the leader's host, from end to end.** This module probes the leader that
+//! `core/hints.rs` names, and `network/host/kernel.rs` reads what has come back. Silence is a hint,
+//! like a refused connection, and starts a pre-vote.
 
 mod kernel;
 

@@ -3,6 +3,14 @@
 //! [`sources`] or a backup supplies the [`Base`] metadata. [`plan`] reconciles it with the brokers'
 //! data ([`inventory`]) and produces one [`file`](mod@file), which [`install`] applies on
 //! every node.
+//!
+//! **A recovery, from end to end.** `offline/recovery/sources.rs` picks the log. `evidence.rs`
+//! orders the brokers' copies against that log, `topics.rs` and `partitions.rs` reconcile its
+//! metadata with the brokers' disks, and `plan.rs` builds the snapshot. `late.rs` compares a broker
+//! that the recovery plan has not inspected. `storage/reseed.rs` installs the plan, and
+//! `core/retired.rs` rejects nodes with older logs. For the one command,
+//! `quorate/commands/recover/hosts.rs` fetches each node's `bundle.rs` through `shell.rs`, and
+//! `rollout.rs` decides which nodes may get the plan.
 
 pub mod bundle;
 pub mod cleanup;

@@ -1,5 +1,13 @@
 //! The launcher: under the name `java`, the binary replaces the JVM of a controller, and passes
 //! every other command line to the real Java. See `docs/operating/hosts.md`.
+//!
+//! **A start under the name `java`, from end to end.** This module reads the role, and executes the
+//! real Java for anything but a controller. However a node starts, `core/repair/empty.rs` keeps an
+//! empty voter from voting until it knows that the cluster is new. Under the launcher, a sole voter
+//! asks the bootstrap servers through `admin/existence.rs`, which also decides for containers and
+//! applications whether their cluster exists. `server/process.rs` lists what changes without a JVM,
+//! for the start and for `migrate check`. `quorate/launcher/bridge.rs` runs the JMX bridge,
+//! `packaging/jmx-bridge`, and feeds it the samples of `server/http`.
 
 mod bridge;
 mod command_line;

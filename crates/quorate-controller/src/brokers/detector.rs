@@ -1,5 +1,10 @@
 //! Decides when a broker is fenced before its session ends. `docs/protocol/fencing.md` has the
 //! argument for each rule.
+//!
+//! **A broker's death, from end to end.** `network/admission.rs` sees its connections close, and
+//! `network/probe.rs` finds its listener refusing. `server/broker_monitor.rs` wakes the controller,
+//! where this module weighs the evidence and `controller/brokers/removal/steps.rs` moves the
+//! partitions. A heartbeat's transitions are in `controller/brokers/state.rs`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

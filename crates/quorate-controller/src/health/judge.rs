@@ -1,4 +1,12 @@
 //! Decides the [`Condition`] of each broker. No other code weighs this evidence.
+//!
+//! **An impaired broker, from end to end.** `controller/brokers/progress.rs` follows its
+//! heartbeats, `controller/health/census.rs` counts its missing replicas, and
+//! `controller/health/incidents.rs` keeps their history. From these, this module decides its
+//! condition. The table in `maintenance/condition.rs` says what elections, `can-stop`, plans of
+//! moves and lists may do with a broker in each condition. `controller/health/findings.rs` reports
+//! the fault, and `controller/brokers/impaired.rs` fences a stalled broker. For voters,
+//! `driver/driver/attendance.rs` remembers dropouts, which the alarms and the spares use.
 
 use quorate_core::Instant;
 use quorate_maintenance::condition::{Condition, Permission, select_listed};

@@ -6,6 +6,10 @@
 //! The state shows most false claims. But one further record can make such a claim look true, for
 //! example by adding a removed replica again. So each node notes those while it replays the log. A
 //! snapshot cannot hold the notes. `docs/reference/controller.md` lists the states.
+//!
+//! **A switch from a Java leader, from end to end.** This module follows the log on every node, and
+//! notes the replicas that Java has left eligible without their data.
+//! `controller/service/activation.rs` appends the corrections before the leader becomes active.
 
 use std::collections::{BTreeMap, BTreeSet};
 

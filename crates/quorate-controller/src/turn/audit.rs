@@ -1,4 +1,7 @@
 //! The audit lines of changes, which name the client of the request that is being handled.
+//!
+//! **An audit line, from end to end.** `controller/turn/authorizer/log.rs` logs decisions. This
+//! module and `network/audit.rs` name the principal of a privileged change.
 
 use quorate_driver::service::{Principal, RequestContext};
 use quorate_maintenance::flags;

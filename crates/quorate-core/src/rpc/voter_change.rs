@@ -3,6 +3,13 @@
 //! A new voter set takes effect when its record is appended, and a majority of the new set commits
 //! it. Validation, the append and the update of the voter history happen in one step.
 //! `docs/protocol/membership.md` explains why any two majorities overlap.
+//!
+//! **A voter change, from end to end.** `admin/change.rs` checks that it is safe and sends it to
+//! the leader. `core/rpc/add_voter.rs` and this module validate it and append the voter set, which
+//! takes effect at once. The response follows the commit. A follower's updates of its own entry are
+//! in `core/rpc/own_voter.rs`, the search for moved voters in `core/discovery.rs`, and reassignment
+//! in `core/rpc/alter_quorum.rs`. A leader that doubts its own address hands over in
+//! `core/address.rs`.
 
 use alloc::format;
 use alloc::string::String;

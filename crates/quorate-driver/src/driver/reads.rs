@@ -2,6 +2,10 @@
 //!
 //! All queued reads share the next confirmation: a round on the leader, or a ReadIndex request on a
 //! follower. `docs/protocol/reads.md` has the safety argument.
+//!
+//! **A linearizable read, from end to end.** This module batches it, and `core/read.rs` confirms
+//! the leadership with a round of BeginQuorumEpoch requests. A follower requests the read index
+//! through `network/extension.rs`.
 
 mod pacer;
 

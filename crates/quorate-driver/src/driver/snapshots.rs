@@ -1,4 +1,11 @@
 //! Snapshot scheduling and retention, between the applier, the snapshot worker and the replica.
+//!
+//! **A snapshot, from end to end.** `driver/apply/trigger.rs` picks the time, and the state machine
+//! returns an iterator of records. This module adds the voters, and `driver/snapshot_worker.rs` has
+//! `storage/snapshot.rs` write and freeze it. A follower that is behind the log start requests
+//! chunks in `core/rpc/fetch_snapshot/follower.rs`, which the leader reads in `driver/cold.rs`. The
+//! follower verifies the file, `storage/log/start.rs` replaces the log, and the state machine loads
+//! it. Retention is in `driver/snapshots.rs`.
 
 use std::time::Duration;
 

@@ -5,6 +5,10 @@
 //! timeout: every target is therefore an operator's. `docs/operating/spares.md` has the rules.
 //!
 //! Differs from Kafka, which leaves these decisions to an operator.
+//!
+//! **A spare's promotion, from end to end.** On the leader, `driver/driver/spares/member.rs` tracks
+//! which nodes are fit, and `decide.rs` picks the next step. This module carries it out as an
+//! ordinary voter change.
 
 mod decide;
 mod member;

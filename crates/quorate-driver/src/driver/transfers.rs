@@ -2,6 +2,12 @@
 //!
 //! A follower forwards the program's request to its leader. Repeating a request is harmless: it
 //! joins a transfer to the same voter, and succeeds at once if that voter leads.
+//!
+//! **A leadership transfer, from end to end.** This module forwards the request and reports the
+//! winner. `driver/driver/handover.rs` first lets a service finish its work, as it does before a
+//! shutdown. `core/transfer.rs` pauses appends, and resigns once the target has the whole log.
+//! `driver/driver/lag.rs` starts a transfer when the leader's state machine lags;
+//! `docs/protocol/lagging-leader.md` has the rules.
 
 use std::mem::take;
 use std::time::Duration;

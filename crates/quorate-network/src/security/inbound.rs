@@ -1,4 +1,10 @@
 //! The listener's side of TLS and SASL.
+//!
+//! **A secure connection, from end to end.** This module runs the TLS handshake and the SASL
+//! exchange off the Raft thread, within the limit of `network/pending.rs`. The connection then
+//! joins the listener with its principal. `network/security/outbound.rs` is the client's side.
+//! `security/tls/trust.rs` finds a certificate's path, `path.rs` validates it, and `revocation.rs`
+//! checks it against the lists.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,4 +1,8 @@
 //! Backup files: the latest snapshot of a cluster, and the log after it.
+//!
+//! **A backup of an application, from end to end.** This module copies the log with
+//! `admin/download.rs` into the file of `storage/backup.rs`. `node/app/recovery.rs` turns the
+//! backup into one snapshot, which `app/history.rs` replays.
 
 use std::fs::{self, File};
 use std::os::unix::fs::OpenOptionsExt as _;

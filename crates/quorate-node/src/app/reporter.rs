@@ -1,5 +1,9 @@
 //! The task that reports a node's version and digest to the leader. On the leader, it also appends
 //! the records that change the level and ask for digests.
+//!
+//! **An upgrade of an application, from end to end.** This module sends the node's version and
+//! digest to the leader, where `app/reports.rs` compares them. A record in the log then changes the
+//! `app/level.rs` of every replica.
 
 use std::time::Duration;
 

@@ -1,4 +1,10 @@
 //! The sampler, which collects everything that the endpoints report.
+//!
+//! **A metric, from end to end.** `driver/driver/statistics.rs` and
+//! `controller/service/overview.rs` keep plain counters. This module reads them twice a second, and
+//! requests are served from that sample. Readiness is in `node/readiness.rs`.
+//! `server/http/metrics/mbean.rs` describes the same sample as Kafka's MBeans, to which
+//! `server/http/export/` applies a rule file.
 
 use std::collections::VecDeque;
 use std::pin::pin;

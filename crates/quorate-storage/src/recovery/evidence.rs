@@ -1,4 +1,9 @@
 //! The small files that tell recovery what must be in a directory.
+//!
+//! **A start after a start script, from end to end.** This module restores a deleted `quorum-state`
+//! if `storage/last_run.rs` proves that its copy is current. Otherwise `core/repair.rs` asks the
+//! voters for their epochs. `core/voter_list.rs` keeps the log after a change of the static voters.
+//! For `migrate check`, `server/dry_run.rs` takes the same steps without changing a file.
 
 use std::path::Path;
 
