@@ -8,7 +8,7 @@ mod patch;
 mod switches;
 
 use std::cmp::Reverse;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
 use std::time::Instant;
@@ -113,7 +113,12 @@ fn read_patches() -> Result<Vec<Patch>> {
 }
 
 fn with_switches(patches: &[Patch]) -> Result<Files> {
-    switches::insert(patches, |file| Ok(fs::read_to_string(root().join(file))?))
+    let read = |file: &Path| Ok(fs::read_to_string(root().join(file))?);
+    let mut files = switches::insert(patches, read)?;
+    let invariants = Path::new("crates/quorate-core/src/invariants.rs");
+    let switched = switches::without_invariants(patches, &read(invariants)?)?;
+    ensure!(files.insert(invariants.into(), switched).is_none(), "a patch changes an invariant");
+    Ok(files)
 }
 
 fn check_test_exists(patch: &Patch) -> Result<()> {

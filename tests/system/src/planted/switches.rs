@@ -9,7 +9,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-use super::patch::{Hunk, Patch};
+use super::patch::{Check, Hunk, Patch};
 use crate::scratch::Files;
 
 /// The environment variable that selects a bug.
@@ -34,7 +34,7 @@ pub(super) fn insert(patches: &[Patch], read: impl Fn(&Path) -> Result<String>) 
             for (at, body) in
                 changed.with_context(|| format!("{}: {}", patch.name, file.display()))?
             {
-                switches.entry(at).or_default().push_str(&switch(&patch.name, &body));
+                switches.entry(at).or_default().push_str(&switch(&[&patch.name], &body));
             }
         }
         let lines = lines.iter().enumerate();
@@ -44,6 +44,22 @@ pub(super) fn insert(patches: &[Patch], read: impl Fn(&Path) -> Result<String>) 
     Ok(files)
 }
 
+/// Returns the core's `invariants.rs` with switches that turn it off for each bug with `Only:`. An
+/// invariant fails within the step, so it would hide whether that checker works.
+pub(super) fn without_invariants(patches: &[Patch], text: &str) -> Result<String> {
+    let has_only = |patch: &&Patch| matches!(patch.check, Check::Simulator { only: Some(_), .. });
+    let names: Vec<&str> = patches.iter().filter(has_only).map(|patch| &*patch.name).collect();
+    let mut switched = String::new();
+    for line in text.lines() {
+        switched.extend([line, "\n"]);
+        if line.trim_start().starts_with("pub(crate) fn assert_") {
+            switched.push_str(&switch(&names, ""));
+        }
+    }
+    ensure!(switched != text, "the core's invariants have no function `assert_*`");
+    Ok(switched)
+}
+
 fn apply(patch: &Patch, select: impl Fn(&&Hunk) -> bool, lines: &mut Vec<String>) -> Result<()> {
     // From the end, so that a hunk does not move the lines of the others.
     let mut hunks = patch.hunks.iter().filter(select).rev();
@@ -51,10 +67,11 @@ fn apply(patch: &Patch, select: impl Fn(&&Hunk) -> bool, lines: &mut Vec<String>
 }
 
 /// The core has no `std` of its own.
-fn switch(name: &str, body: &str) -> String {
+fn switch(names: &[&str], body: &str) -> String {
     format!(
         "if {{ extern crate std; static IS_ON: std::sync::LazyLock<bool> = \
-         std::sync::LazyLock::new(|| std::env::var({VARIABLE:?}).is_ok_and(|it| it == {name:?})); \
+         std::sync::LazyLock::new(|| std::env::var({VARIABLE:?})\
+         .is_ok_and(|bug| {names:?}.contains(&bug.as_str()))); \
          *IS_ON }} {{ return {{\n{body}\n}}; }}\n"
     )
 }
