@@ -87,7 +87,7 @@ impl Replica {
     }
 
     #[inline]
-    fn on_request(
+    pub(crate) fn on_request(
         &mut self,
         cx: &mut Context<'_>,
         id: RequestId,

@@ -319,6 +319,8 @@ impl Life {
                 assert!(at.is_none_or(|at| at < end), "removed at {at:?}")
             }
             Write::Retired | Write::Contradiction(None) => {}
+            // A restart's first write repeats the contradiction that the replica already had.
+            Write::Contradiction(Some(_)) if facts.last_write == WriteId(1) => {}
             Write::Contradiction(Some(stored)) => {
                 assert_eq!(stored.log_end.offset, facts.log_end, "a later log end would void it");
             }

@@ -177,8 +177,7 @@ fn is_observed(permission: Permission, guards: &[Guard]) -> bool {
             let log_end = OffsetAndEpoch::default();
             let vote = VoteRequest { voter: None, replica: key, epoch, log_end, pre_vote: true };
             let via = Via(ListenerName::new("C"));
-            let input = Input::Request { id: RequestId(1), via, request: Request::Vote(vote) };
-            replica.step(now, input, cx.output);
+            replica.on_request(cx, RequestId(1), via, Request::Vote(vote), false);
             return replica.epoch >= epoch;
         }
         Campaign => {
