@@ -34,11 +34,9 @@ impl Deadlines {
     pub fn alarms(&self, node: NodeId) -> Vec<Alarm> {
         let inner = self.lock();
         let changed = inner.restored.as_ref().or(inner.tried.as_ref()).map(|evidence| {
-            let cause = format!(
-                "{evidence}, so timers can be lost",
-);
-            let step = "Let the application restore all that `next_deadline` uses, and restart no node \
-                 without that fix";
+            let cause = format!("{evidence}, so timers can be lost");
+            let step = "Let the application restore all that `next_deadline` uses, and restart no \
+                        node without that fix";
             Alarm::new(AlarmKind::DeadlineChanged, node, cause, step)
         });
         let overdue = inner.overdue_since.map(|since| inner.time.saturating_sub(since));
@@ -46,10 +44,10 @@ impl Deadlines {
             let cause = format!(
                 "`App::on_deadline` has left a deadline due for {} seconds, and each call costs a \
                  synced record",
-                time.as_secs(),
-);
-            let step = "Let it clear the deadlines up to `Context::time`, or handle more of a backlog in \
-                 each call";
+                time.as_secs()
+            );
+            let step = "Let it clear the deadlines up to `Context::time`, or handle more of a \
+                        backlog in each call";
             Alarm::new(AlarmKind::DeadlineOverdue, node, cause, step)
         });
         changed.into_iter().chain(overdue).collect()

@@ -62,7 +62,7 @@ enum Verdict {
 }
 
 impl Replica {
-    /// The contradiction that the directory has once all pending writes are durable.
+    /// The contradiction that holds for this log. It is written, unless storage has failed.
     pub fn contradiction(&self) -> Option<Contradiction> {
         self.dispute.stored
     }

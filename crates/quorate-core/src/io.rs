@@ -264,8 +264,8 @@ pub enum Write {
     Removed(Option<Offset>),
     /// Store that a recovery has [retired](crate::retired) this log's quorum.
     Retired,
-    /// Store or remove the fact that this log has met a leader of another history. It precedes the
-    /// write of that leader's epoch, so that no restart finds the epoch alone.
+    /// Store or remove the fact that this log has met a leader of another history. A sole voter
+    /// writes it before that leader's epoch, so that no restart finds the epoch alone.
     Contradiction(Option<Contradiction>),
     /// Advance the log start. Segments and snapshots entirely below it can be deleted. The snapshot
     /// that ends there is kept.

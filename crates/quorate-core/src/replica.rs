@@ -244,7 +244,7 @@ impl Replica {
     }
 
     /// Writes the election state if the epoch, leader, vote or kraft.version changed. All changes
-    /// within a step share one write.
+    /// within a step share one write, unless a change of the contradiction lies between them.
     pub(crate) fn persist_election(&mut self, cx: &mut Context<'_>) {
         let state = ElectionState {
             epoch: self.epoch,

@@ -140,17 +140,19 @@ impl Disk {
             }
         }
         let control = self.log.iter().flat_map(|id| batches.get(*id).control.clone());
+        let log_end = OffsetAndEpoch::new(batches.end(&self.log), batches.last_epoch(&self.log));
         Recovered {
             election: self.election.clone(),
             removed_at: self.removed_at,
             log_start: Offset::ZERO,
-            log_end: batches.end(&self.log),
+            log_end: log_end.offset,
             epochs,
             bootstrap,
             control: control.collect(),
             loss: self.loss,
             is_retired: self.is_retired,
-            contradiction: self.contradiction,
+            // Like storage, the model takes a contradiction for void once the log has grown.
+            contradiction: self.contradiction.filter(|stored| log_end <= stored.log_end),
             ..Recovered::default()
         }
     }

@@ -80,7 +80,7 @@ impl ServiceRoute {
         if request.api() == ApiKey::ApiVersions {
             return Ok(None);
         }
-        let error = authorizer.authorize(request.api(), request.context()).err();
+        let error = authorizer.authorize(request.api().authorized_as(), request.context()).err();
         let error = error.inspect(|error| limits.rejections().on_denied(&request, *error));
         error.map(|error| encode_rejection(request.response_format(), error)).transpose()
     }

@@ -39,6 +39,14 @@ pub fn cause_and_step(alarm: &DescribedAlarm) -> (&str, Option<&str>) {
     (message, None)
 }
 
+/// Whether the node is a voter with an empty log that waits for the others before it votes.
+pub fn is_empty_voter(diagnostics: &ReplicaDiagnostics) -> bool {
+    // A node that runs 0.1.5 says so only in the text of its alarm.
+    let mut of_last_release = diagnostics.alarms.iter().filter(|alarm| alarm.cause_bytes < 0);
+    diagnostics.is_empty_voter
+        || of_last_release.any(|alarm| alarm.message.contains("empty and not voting"))
+}
+
 /// Encodes the payload that [`encode_response`](crate::server::encode_response) adds to a
 /// DescribeReplica response. Its alarms must come from [`describe_alarm`].
 pub fn encode(mut diagnostics: ReplicaDiagnostics) -> Bytes {
@@ -76,6 +84,16 @@ mod tests {
         assert_eq!(cause_and_step(&old("a. B. C")), ("a", Some("B. C")));
         assert_eq!(cause_and_step(&old("a")), ("a", None));
         assert_eq!(described("a", "B. C").message, "a. B. C");
+    }
+
+    #[test]
+    fn an_empty_voter_is_known_by_its_field_or_by_the_text_of_the_last_release() {
+        let alarm = described("node 1 is empty and not voting: it waits", "");
+        let mut diagnostics = ReplicaDiagnostics { alarms: vec![alarm], ..Default::default() };
+        assert!(!is_empty_voter(&diagnostics));
+        assert!(is_empty_voter(&ReplicaDiagnostics { is_empty_voter: true, ..Default::default() }));
+        diagnostics.alarms[0].cause_bytes = -1;
+        assert!(is_empty_voter(&diagnostics));
     }
 
     #[test]

@@ -84,15 +84,15 @@ impl Driver<'_> {
 
     pub(super) fn load_last_batch(&mut self, source: &mut Source<'_>) {
         if self.replica.batch_to_compare().is_some() {
-            let batch =
-                source.pick(&[Some(making::BATCH), Some(making::BATCH), Some(b"other"), None]);
+            let choices = [Some(making::BATCH), Some(making::BATCH), Some(b"other"), None];
+            let batch = if self.is_extended { source.pick(&choices) } else { choices[0] };
             self.accepts("LastBatch", Input::LastBatch(batch.map(Bytes::from_static)));
         }
     }
 
     pub(super) fn load_snapshot_voters(&mut self, source: &mut Source<'_>) {
         if self.replica.needs_snapshot_voters() {
-            let voters = source.flag().then(|| making::voters(source));
+            let voters = (self.is_extended && source.flag()).then(|| making::voters(source));
             self.accepts("SnapshotVoters", Input::SnapshotVoters(voters));
         }
     }
@@ -122,6 +122,7 @@ impl Driver<'_> {
         self.guards = GuardRules::start(&self.replica, &output);
         self.life = Life::new(facts, output.deadline);
         self.life.sent = sent;
+        self.life.inherited = before.contradiction();
         self.life.check(&self.replica, self.now, &mut output, 0);
         self.load_last_batch(source);
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quorate_core::Replica;
 use quorate_core::config::{Config, Recovered};
+use quorate_core::contradiction::Contradiction;
 use quorate_core::ids::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
 use quorate_core::io::{
     Content, CorrelationId, Event, Message, Output, ProposalId, RequestId, Snapshot, SnapshotWrite,
@@ -136,6 +137,8 @@ pub(super) struct Life {
     awaited: Vec<Awaited>,
     /// An overlapping read has begun, and its round may not have been sent yet.
     pub(super) may_overlap: bool,
+    /// The contradiction from before a restart, which the replica stores again.
+    pub(super) inherited: Option<Contradiction>,
     /// The epoch that listeners know.
     told: Epoch,
     pub(super) last_correlation: CorrelationId,
@@ -152,6 +155,7 @@ impl Life {
             sent: VecDeque::new(),
             awaited: Vec::new(),
             may_overlap: false,
+            inherited: None,
             told: Epoch(0),
             last_correlation: CorrelationId(0),
         }
@@ -319,10 +323,10 @@ impl Life {
                 assert!(at.is_none_or(|at| at < end), "removed at {at:?}")
             }
             Write::Retired | Write::Contradiction(None) => {}
-            // A restart's first write repeats the contradiction that the replica already had.
-            Write::Contradiction(Some(_)) if facts.last_write == WriteId(1) => {}
+            Write::Contradiction(Some(stored)) if self.inherited == Some(stored) => {}
             Write::Contradiction(Some(stored)) => {
-                assert_eq!(stored.log_end.offset, facts.log_end, "a later log end would void it");
+                let log_end = OffsetAndEpoch::new(facts.log_end, facts.last_epoch());
+                assert_eq!(stored.log_end, log_end, "a later log end would void it");
             }
             Write::Truncate { to } => {
                 assert!(to < facts.log_end && to >= facts.high_watermark, "truncation to {to}");

@@ -1,6 +1,7 @@
 //! Voters that are down, and a missing leader, where no other finding explains them.
 
 use quorate_core::wording::{join_ids, term};
+use quorate_rpc::diagnostics::is_empty_voter;
 use quorate_wire::message::DescribedVoter;
 
 use super::links::Links;
@@ -94,7 +95,7 @@ fn majority_down(
 fn may_be_new(survey: &Survey) -> bool {
     let mut diagnostics = survey.views().filter_map(|(_, view)| view.diagnostics());
     survey.views().all(|(_, view)| view.log_end_offset == 0)
-        && diagnostics.any(|diagnostics| diagnostics.is_empty_voter)
+        && diagnostics.any(|diagnostics| is_empty_voter(&diagnostics))
 }
 
 fn no_leader(links: &Links<'_>, has_repair: bool) -> Finding {

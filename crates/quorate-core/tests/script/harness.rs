@@ -341,6 +341,10 @@ impl Harness {
                     return Err("the election state is written without a change".into());
                 }
             }
+            if matches!(write, Write::Contradiction(_)) && elections == 1 {
+                // A later epoch must not overtake this write, so it gets one of its own.
+                elections = 0;
+            }
             self.unfinished.push_back(id);
             self.line(format!("write  #{} {}", id.0, print::write(&write)));
             if let Write::Append(batch) = &write {
