@@ -35,7 +35,8 @@ const MAX_INPUTS: usize = 400;
 const LONGEST: Duration = Duration::from_millis(i32::MAX as u64);
 
 /// A first byte in this range selects the extended format, which adds losses, edited voter lists,
-/// streams and the inputs of `commands.rs`. The stored inputs in the basic format keep their meaning.
+/// streams and the inputs of `commands.rs`. The stored inputs in the basic format keep their
+/// meaning.
 const EXTENDED: Range<u8> = 0x44..0x70;
 
 /// The most inputs that [`check_reach`] tries.

@@ -235,8 +235,8 @@ pub struct Output {
     /// Events to deliver to the listeners, in order.
     pub events: Vec<Event>,
     /// The latest time for the next step, and its purpose. Each step replaces this value,
-    /// unless its input [is passive](Input::is_passive). A proposal keeps a [`Timeout::Linger`] that
-    /// is already due.
+    /// unless its input [is passive](Input::is_passive). A proposal keeps a [`Timeout::Linger`]
+    /// that is already due.
     pub deadline: Option<(Instant, Timeout)>,
 }
 

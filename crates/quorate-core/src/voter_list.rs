@@ -349,8 +349,8 @@ impl Replica {
                     "{changed}, and the first leader under the new list needs a majority of the \
                      previous voters, and must be one of them",
                 );
-                let step = "Start all previous voters. If one is gone for good and has never led under \
-                     the new list, restore the previous list";
+                let step = "Start all previous voters. If one is gone for good and has never \
+                            led under the new list, restore the previous list";
                 Some(Alarm::new(AlarmKind::ChangedVoterList, me, cause, step))
             }
             None => None,

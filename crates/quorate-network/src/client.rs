@@ -202,8 +202,8 @@ impl Client {
             .await
     }
 
-    /// Like [`Client::call_encoded`], for an API that only brokers serve. It is given by its key and
-    /// name, because the codec has no [`ApiKey`] for it.
+    /// Like [`Client::call_encoded`], for an API that only brokers serve. It is given by its key
+    /// and name, because the codec has no [`ApiKey`] for it.
     pub async fn call_key(
         &mut self,
         (key, name): (i16, &'static str),

@@ -325,7 +325,7 @@ impl Peers {
         slot.newest.send_replace(Some(outgoing));
     }
 
-    /// Sends an acknowledgement in the stream of the Fetch `id`, replacing one that is still unsent.
+    /// Sends an acknowledgement in the stream of the Fetch `id`, replacing any unsent one.
     pub fn acknowledge(&self, to: NodeId, id: CorrelationId, request: FetchRequest) {
         if let Some(slot) = self.slots.get(&to) {
             slot.acknowledgements.send_replace(Some((id, request)));

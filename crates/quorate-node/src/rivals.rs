@@ -49,8 +49,9 @@ impl Rivals {
                     "node {} and node {} at {at} lead separate recoveries of one cluster",
                     own.node_id, rival.node_id
                 );
-                let step = "Keep the one that clients have used. Stop the other, move its directory \
-                            and any other state aside, and let it join with an empty directory";
+                let step = "Keep the one that clients have used. Stop the other, move its \
+                            directory and any other state aside, and let it join with an empty \
+                            directory";
                 Some(Alarm::new(AlarmKind::TwoHistories, NodeId(own.node_id), cause, step))
             });
             if handle.commands.send(Command::Rival(alarm)).await.is_err() || own.is_none() {

@@ -129,10 +129,11 @@ impl<'a> Subject<'a> {
              the only in-sync copy of {}",
             format_partitions(&self.own.alone),
         );
-        let step = "Let the other brokers reach it at its advertised address again (firewall, DNS, TLS \
-             or SASL), or slow its producers if they outrun the followers. The followers then \
-             catch up, and no message is lost. A restart may help, but takes these partitions \
-             offline meanwhile, and loses messages of a topic that allows unclean elections";
+        let step = "Let the other brokers reach it at its advertised address again (firewall, \
+                    DNS, TLS or SASL), or slow its producers if they outrun the followers. The \
+                    followers then catch up, and no message is lost. A restart may help, but takes \
+                    these partitions offline meanwhile, and loses messages of a topic that allows \
+                    unclean elections";
         Some(self.alarm(AlarmKind::IsolatedLeader, cause, step))
     }
 
@@ -236,8 +237,8 @@ impl<'a> Subject<'a> {
             instability.outages,
             self.judge.now.since(instability.since).as_secs(),
         );
-        let step = "Read its log, and check its liveness probe, memory, disks and links. It gets its \
-             leaderships back once it has stayed in sync";
+        let step = "Read its log, and check its liveness probe, memory, disks and links. It \
+                    gets its leaderships back once it has stayed in sync";
         Some(self.alarm(AlarmKind::UnstableBroker, cause, step))
     }
 

@@ -52,7 +52,8 @@ impl Replica {
         true
     }
 
-    /// Whether an [`Input::SnapshotVoters`](crate::io::Input) must precede a FetchSnapshot response.
+    /// Whether an [`Input::SnapshotVoters`](crate::io::Input) must precede a FetchSnapshot
+    /// response.
     pub fn needs_snapshot_voters(&self) -> bool {
         self.snapshot_to_check().is_some()
     }

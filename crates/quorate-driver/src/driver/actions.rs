@@ -62,7 +62,7 @@ pub struct Actions<R: Replies> {
     pub snapshot_jobs: Vec<SnapshotJob>,
     /// Reads for the [`ColdReader`](crate::cold::ColdReader).
     pub reads: Vec<ColdRead<R::Request>>,
-    /// Acknowledgements in streams, each with the id of its open Fetch. Send them before `requests`.
+    /// Acknowledgements in streams, with the ids of their Fetches. Send them before `requests`.
     pub acknowledgements: Vec<(Destination, CorrelationId, FetchRequest)>,
     /// Requests to peers.
     pub requests: Vec<(Destination, CorrelationId, Request)>,
