@@ -18,7 +18,7 @@ const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --cap-lints
 /// The one crate whose API stays compatible.
 const PACKAGE: &str = "quorate-node";
 
-/// Checks the API with all of its features. Only the removals that the changelog lists may differ.
+/// Checks the API with all of its features. Only the changes that the changelog lists may differ.
 pub(super) fn check(baseline: &Path) -> Result<String> {
     if output(cargo().args(["semver-checks", "--version"])).is_err() {
         println!("compat: installing {TOOL}, which takes about ten minutes");
@@ -38,10 +38,17 @@ pub(super) fn check(baseline: &Path) -> Result<String> {
         ensure!(!is_exported, "the changelog lists {path} as removed, but it still exists");
     }
 
+    let mut old_api = reexports::inline(old_api, |name| load(&old_dir, name))?;
+    let new_api = reexports::inline(new_api, |name| load(&new_dir, name))?;
+    for name in removals::opened_enums(&changelog, super::LAST_RELEASE.0) {
+        let was_exhaustive = removals::open_enum(&mut old_api, name);
+        ensure!(was_exhaustive, "the changelog opens {name}, but the baseline has no such enum");
+    }
+
     let mut check = cargo();
     check.args(["semver-checks", "--release-type", "minor"]);
-    check.arg("--baseline-rustdoc").arg(with_reexports(old_api, &old_dir)?);
-    check.arg("--current-rustdoc").arg(with_reexports(new_api, &new_dir)?);
+    check.arg("--baseline-rustdoc").arg(store(&old_api, &old_dir)?);
+    check.arg("--current-rustdoc").arg(store(&new_api, &new_dir)?);
     succeed(&mut check)?;
     Ok(format!("the API of {PACKAGE}, with {} listed removals", removed.len()))
 }
@@ -72,9 +79,8 @@ fn load(dir: &Path, name: &str) -> Result<Value> {
     Ok(serde_json::from_slice(&fs::read(&file).with_context(|| file.display().to_string())?)?)
 }
 
-fn with_reexports(api: Value, dir: &Path) -> Result<PathBuf> {
-    let merged = reexports::inline(api, |name| load(dir, name))?;
+fn store(merged: &Value, dir: &Path) -> Result<PathBuf> {
     let file = dir.join("merged.json");
-    fs::write(&file, serde_json::to_vec(&merged)?)?;
+    fs::write(&file, serde_json::to_vec(merged)?)?;
     Ok(file)
 }

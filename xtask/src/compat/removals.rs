@@ -1,14 +1,38 @@
-//! The re-exports that the next release removes from `quorate-node` on purpose.
+//! The changes that the next release makes to the API of `quorate-node` on purpose: re-exports that
+//! it removes, and enums that it leaves open for new variants.
 
 use serde_json::Value;
 
 /// Returns the paths in the first column of the changelog's tables since the `baseline` release.
 pub(super) fn listed<'a>(changelog: &'a str, baseline: &str) -> Vec<&'a str> {
-    let sections = changelog.split("\n## ").take_while(|section| !section.starts_with(baseline));
-    let rows = sections.flat_map(str::lines);
+    let rows = lines_since(changelog, baseline);
     let first_cells =
         rows.filter_map(|row| row.trim_start().strip_prefix("| `")?.split('`').next());
     first_cells.filter(|cell| cell.starts_with("quorate_node::")).collect()
+}
+
+/// Returns each `NAME` of which the changelog says "`NAME` is no longer exhaustive".
+pub(super) fn opened_enums<'a>(changelog: &'a str, baseline: &str) -> Vec<&'a str> {
+    let name = |line: &'a str| line.split_once("` is no longer exhaustive")?.0.rsplit('`').next();
+    lines_since(changelog, baseline).filter_map(name).collect()
+}
+
+fn lines_since<'a>(changelog: &'a str, baseline: &str) -> impl Iterator<Item = &'a str> {
+    let sections = changelog.split("\n## ").take_while(move |text| !text.starts_with(baseline));
+    sections.flat_map(str::lines)
+}
+
+/// Marks an enum in rustdoc JSON as non-exhaustive, and returns whether it was exhaustive.
+pub(super) fn open_enum(api: &mut Value, name: &str) -> bool {
+    let mut items = api["index"].as_object_mut().into_iter().flat_map(|index| index.values_mut());
+    let found = items.find(|item| item["name"] == name && item["inner"]["enum"].is_object());
+    let Some(attributes) = found.and_then(|item| item["attrs"].as_array_mut()) else {
+        return false;
+    };
+    let mark = Value::from("non_exhaustive");
+    let was_exhaustive = !attributes.contains(&mark);
+    attributes.push(mark);
+    was_exhaustive
 }
 
 /// Deletes a re-export from rustdoc JSON, and returns whether it existed. `*` names a glob.
@@ -48,6 +72,16 @@ mod tests {
         let row = |name| format!("   | `quorate_node::{name}` | `other` |\n");
         let changelog = format!("#\n## Unreleased\n{}\n## 0.1.5\n{}", row("new"), row("old"));
         assert_eq!(listed(&changelog, "0.1.5"), ["quorate_node::new"]);
+    }
+
+    #[test]
+    fn a_listed_enum_is_opened_once() {
+        let changelog = "#\n## Unreleased\n1. **`Key` is no longer exhaustive**\n## 0.1.5\n";
+        assert_eq!(opened_enums(changelog, "0.1.5"), ["Key"]);
+        let mut api = json!({"index": {"1": {"name": "Key", "attrs": [], "inner": {"enum": {}}}}});
+        assert!(open_enum(&mut api, "Key"));
+        assert!(!open_enum(&mut api, "Key"));
+        assert!(!open_enum(&mut api, "Other"));
     }
 
     #[test]
