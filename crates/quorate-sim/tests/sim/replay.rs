@@ -92,6 +92,9 @@ fn what_a_replica_was_told_is_a_script_of_the_core_in_full() {
         ("snapshots", 1),
         ("reads", 1),
         ("reads", 2),
+        ("reads-deposed-leader", 0),
+        ("reads-deposed-leader", 1),
+        ("reads-deposed-leader", 2),
     ] {
         let plan = scenarios::find(scenario).unwrap().draw(seed);
         let (_, recordings) = run_recorded(&plan, seed, &Ledger);

@@ -259,6 +259,7 @@ fn old_voters_stop_a_new_cluster_until_the_operator_releases_it() {
 fn two_wiped_voters_with_their_old_directory_ids_halt() {
     let dir = tempfile::tempdir().unwrap();
     let (mut cluster, end) = running(&dir);
+    let old_epoch = view(&cluster, 3).unwrap().epoch;
     (1..=3).for_each(|id| cluster.end(id, End::Kill).unwrap());
     let committed = batches_below(cluster.node(3).unwrap(), end);
     for id in 1..=2 {
@@ -267,7 +268,13 @@ fn two_wiped_voters_with_their_old_directory_ids_halt() {
         cluster.end_empty_wait(&[id]).unwrap();
         cluster.start(id).unwrap();
     }
-    let empty = wait_for_commit(&cluster, &[1, 2]);
+    let mut empty = wait_for_commit(&cluster, &[1, 2]);
+    // A failed election can lead to the epoch of node 3. That node would then reject a second leader
+    // of its epoch with the alarm `conflicting-leader`, and never compare the logs.
+    if empty.epoch == old_epoch {
+        restart(&mut cluster, empty.node_id, "");
+        empty = wait_for_commit(&cluster, &[1, 2]);
+    }
     (1..=2).for_each(|id| wait_until_stored(&cluster, id, empty.high_watermark));
 
     // Whichever side wins the next election, the other one halts.
