@@ -8,14 +8,18 @@
 //! A run lasts about 30 simulated seconds and waits for no later deadline, and every restart gets an
 //! empty store. `quorate_node::testing::check` covers both: use it too.
 //!
-//! `examples/counter.rs` is a complete example.
+//! [`check`] makes commands from random numbers; `examples/counter.rs` is a complete example. If a
+//! command needs an earlier reply, such as the id of a lease, use [`Apps::with_state`]. The
+//! repository's `examples/coordinator` does so.
 
 mod checked;
 mod clients;
 mod history;
 pub mod leases;
 mod reports;
+mod rules;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,6 +32,8 @@ use quorate_driver::service::{HostConfig, ServiceHost};
 
 pub use self::checked::Checked;
 use self::clients::AppClients;
+pub use self::rules::Count;
+use self::rules::{Kinds, Rules};
 use crate::clock::MS;
 use crate::machine::CLUSTER;
 use crate::plan::{Action, Generation, Plan};
@@ -60,20 +66,31 @@ pub fn check<A: App>(
     app: impl Fn() -> A + Send + Sync + 'static,
     command: impl Fn(u64) -> A::Command + Send + Sync + 'static,
 ) -> anyhow::Result<Statistics> {
-    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
-    match run_seeds(&SCENARIO, seeds, Options::with_jobs(jobs), &Apps::new(app, command))? {
-        (statistics, None) => Ok(statistics),
-        (_, Some((seed, failure))) => bail!("seed {seed}: {}: {}", failure.checker, failure.what),
-    }
+    Apps::new(app, command).run(seeds)
 }
 
-/// The workload in which every node runs an application. Use it with [`SCENARIO`] to
-/// [trace](crate::story) a seed that [`check`] has reported.
+type Generator<A> = dyn Fn(&A, u64) -> <A as App>::Command + Send + Sync;
+
+/// The workload in which every node runs an application. [Check](Apps::check) it, or use it with
+/// [`SCENARIO`] to [trace](crate::story) a seed that has failed.
 pub struct Apps<A: App> {
     app: Arc<dyn Fn() -> A + Send + Sync>,
-    command: Arc<dyn Fn(u64) -> A::Command + Send + Sync>,
+    command: Arc<Generator<A>>,
+    rules: Rules<A>,
     /// Whether a run ends only once no deadline is left.
     awaits_deadlines: bool,
+}
+
+/// The result of runs that have passed.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Report {
+    /// The number of runs.
+    pub runs: u64,
+    /// The number of committed records.
+    pub committed: u64,
+    /// The commands of each of the [kinds](Apps::kinds).
+    pub commands: BTreeMap<&'static str, Count>,
 }
 
 impl<A: App> Apps<A> {
@@ -82,7 +99,75 @@ impl<A: App> Apps<A> {
         app: impl Fn() -> A + Send + Sync + 'static,
         command: impl Fn(u64) -> A::Command + Send + Sync + 'static,
     ) -> Apps<A> {
-        Apps { app: Arc::new(app), command: Arc::new(command), awaits_deadlines: false }
+        Apps::with_state(app, move |_, number| command(number))
+    }
+
+    /// Like [`new`](Apps::new), but `command` also sees the state of a random replica. That state can
+    /// be stale or empty, as a client's knowledge can. For a seed to reproduce a failure, the command
+    /// must depend only on the two arguments, and not on the order of a hash map.
+    pub fn with_state(
+        app: impl Fn() -> A + Send + Sync + 'static,
+        command: impl Fn(&A, u64) -> A::Command + Send + Sync + 'static,
+    ) -> Apps<A> {
+        Apps {
+            app: Arc::new(app),
+            command: Arc::new(command),
+            rules: Rules::default(),
+            awaits_deadlines: false,
+        }
+    }
+
+    /// Adds a condition that must hold on every replica after each command, deadline and load.
+    #[must_use]
+    pub fn invariant(
+        mut self,
+        invariant: impl Fn(&A) -> quorate_app::Result<()> + Send + Sync + 'static,
+    ) -> Apps<A> {
+        self.rules.invariants.push(Arc::new(invariant));
+        self
+    }
+
+    /// Counts the commands by their kind, and those whose reply is a success. [`check`](Apps::check)
+    /// then fails unless some command has succeeded for each of `names`: a run in which all are refused
+    /// tests little. Other kinds are only counted.
+    #[must_use]
+    pub fn kinds(
+        mut self,
+        names: &[&'static str],
+        kind_of: impl Fn(&A::Command) -> &'static str + Send + Sync + 'static,
+        is_success: impl Fn(&A::Reply) -> bool + Send + Sync + 'static,
+    ) -> Apps<A> {
+        self.rules.kinds = Some(Arc::new(Kinds::new(names, kind_of, is_success)));
+        self
+    }
+
+    /// Runs these seeds.
+    ///
+    /// # Errors
+    /// A run fails, and the message names its seed. Or no command of some kind has succeeded.
+    pub fn check(self, seeds: Range<u64>) -> anyhow::Result<Report> {
+        let statistics = self.run(seeds)?;
+        let commands = self.rules.kinds.map(|kinds| kinds.finish()).transpose()?;
+        Ok(Report {
+            runs: statistics.runs,
+            committed: statistics.committed,
+            commands: commands.unwrap_or_default(),
+        })
+    }
+
+    fn run(&self, seeds: Range<u64>) -> anyhow::Result<Statistics> {
+        let jobs = std::thread::available_parallelism().map_or(1, usize::from);
+        match run_seeds(&SCENARIO, seeds, Options::with_jobs(jobs), self)? {
+            (statistics, None) => Ok(statistics),
+            (_, Some((seed, failure))) => {
+                bail!("seed {seed}: {}: {}", failure.checker, failure.what)
+            }
+        }
+    }
+
+    /// The command for this number, of a client that has seen no replica.
+    fn first_command(&self, number: u64) -> A::Command {
+        (self.command)(&(self.app)(), number)
     }
 }
 
@@ -96,13 +181,14 @@ impl<A: App> Workload for Apps<A> {
                 panic!("{error}");
             }
         };
-        let machine = Machine::open(Checked::new((self.app)(), None), CLUSTER, 0, |_| true, report);
+        let app = Checked::new((self.app)(), Rules::default(), None);
+        let machine = Machine::open(app, CLUSTER, 0, |_| true, report);
         ServiceHost::new(machine.expect("the state is new"), HostConfig::new([0; 32]))
     }
 
     /// Builds a record that bypasses the clients. Their command ids are lower.
     fn command(&self, n: u64, _: usize) -> Bytes {
-        let command = (1 << 63 | n, (self.command)(Random::new(n).number()));
+        let command = (1 << 63 | n, self.first_command(Random::new(n).number()));
         let mut writer = Writer::<(), ()>::new(0, CLUSTER, usize::MAX);
         let proposal = Proposal::of::<Checked<A>>(&command, None).expect("the command is valid");
         writer.submit(proposal, Instant::default(), ());
@@ -130,7 +216,12 @@ impl<A: App> Workload for Apps<A> {
 
 impl<A: App> Clone for Apps<A> {
     fn clone(&self) -> Apps<A> {
-        Apps { app: self.app.clone(), command: self.command.clone(), ..*self }
+        Apps {
+            app: self.app.clone(),
+            command: self.command.clone(),
+            rules: self.rules.clone(),
+            ..*self
+        }
     }
 }
 

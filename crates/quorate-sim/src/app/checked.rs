@@ -1,11 +1,13 @@
 //! The wrapper that reports what an application applies.
 
+use std::fmt;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use quorate_app::{App, Codec, Context, Result, Snapshot, SnapshotReader};
 use quorate_core::Offset;
 
+use super::rules::Rules;
 use crate::random::Digest;
 
 /// One application of a command on some node.
@@ -14,21 +16,29 @@ pub(super) struct Application {
     pub(super) command: u64,
     pub(super) offset: Offset,
     pub(super) reply: u64,
+    /// Its kind, and whether it has succeeded.
+    pub(super) outcome: Option<(&'static str, bool)>,
 }
 
 /// A call of `apply`, or else of `on_deadline`.
 pub(super) type Call = (Context, Option<Application>);
 
 /// An application whose commands carry an id, so that a checker can follow them.
-#[derive(Debug)]
-pub struct Checked<A> {
-    app: A,
+pub struct Checked<A: App> {
+    pub(super) app: A,
+    rules: Rules<A>,
     report: Option<Sender<Call>>,
 }
 
-impl<A> Checked<A> {
-    pub(super) fn new(app: A, report: Option<Sender<Call>>) -> Checked<A> {
-        Checked { app, report }
+impl<A: App> Checked<A> {
+    pub(super) fn new(app: A, rules: Rules<A>, report: Option<Sender<Call>>) -> Checked<A> {
+        Checked { app, rules, report }
+    }
+}
+
+impl<A: App> fmt::Debug for Checked<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Checked").finish_non_exhaustive()
     }
 }
 
@@ -46,9 +56,14 @@ impl<A: App> App for Checked<A> {
     type Reply = A::Reply;
 
     fn apply(&mut self, at: &Context, (id, command): Self::Command) -> Result<A::Reply> {
+        let kinds = self.rules.kinds.as_ref();
+        let kind = kinds.map(|kinds| (kinds.kind_of)(&command));
         let reply = self.app.apply(at, command)?;
+        self.rules.check(&self.app)?;
         if let Some(report) = &self.report {
-            let applied = Application { command: id, offset: at.offset, reply: digest(&reply) };
+            let outcome = kind.zip(kinds.map(|kinds| (kinds.is_success)(&reply)));
+            let applied =
+                Application { command: id, offset: at.offset, reply: digest(&reply), outcome };
             report.send((*at, Some(applied)))?;
         }
         Ok(reply)
@@ -59,7 +74,8 @@ impl<A: App> App for Checked<A> {
     }
 
     fn load(&mut self, from: &mut SnapshotReader<'_>) -> Result<()> {
-        self.app.load(from)
+        self.app.load(from)?;
+        self.rules.check(&self.app)
     }
 
     fn open(&mut self) -> Result<Option<Vec<(u64, Vec<u8>)>>> {
@@ -88,6 +104,7 @@ impl<A: App> App for Checked<A> {
 
     fn on_deadline(&mut self, at: &Context) -> Result<()> {
         self.report.iter().try_for_each(|report| report.send((*at, None)))?;
-        self.app.on_deadline(at)
+        self.app.on_deadline(at)?;
+        self.rules.check(&self.app)
     }
 }

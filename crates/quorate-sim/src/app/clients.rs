@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_app::{
-    App, Level, Machine, Output, Proposal, Reports, SessionId, SharedState, Update, WriteError,
-    Writer,
+    App, Codec, Level, Machine, Output, Proposal, Reports, SessionId, SharedState, Update,
+    WriteError, Writer,
 };
 use quorate_core::{Epoch, Instant};
 use quorate_driver::StateMachine as _;
@@ -74,12 +74,12 @@ enum Caller {
     Session(usize),
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 struct Session {
     id: Option<SessionId>,
     sequence: u64,
-    /// The id of the unfinished command, and the number that it is derived from.
-    command: Option<(u64, u64)>,
+    /// The id of the unfinished command, and its encoding. A retry must not see a later state.
+    command: Option<(u64, Bytes)>,
     is_waiting: bool,
 }
 
@@ -150,23 +150,34 @@ impl<A: App> AppClients<A> {
 
     fn operate(&mut self, pick: u64) {
         let (command, mut random) = (self.next_id(), Random::new(pick));
-        match self.sessions.get_mut(random.index(2 * SESSIONS)) {
-            Some(session) => drop(session.command.get_or_insert((command, random.number()))),
-            None => {
-                let proposal = self.proposal(command, pick, None);
-                self.submit(proposal, Caller::Plain(command), None);
-            }
+        let index = random.index(2 * SESSIONS);
+        if index >= SESSIONS {
+            let proposal = self.proposal(command, self.generate(pick), None);
+            self.submit(proposal, Caller::Plain(command), None);
+        } else if self.sessions[index].command.is_none() {
+            let mut encoded = Vec::new();
+            self.generate(random.number()).encode(&mut encoded).expect("the command is valid");
+            self.sessions[index].command = Some((command, encoded.into()));
         }
+    }
+
+    /// Makes a command from the state of some running replica.
+    fn generate(&self, number: u64) -> A::Command {
+        // Otherwise the user's own choices by that number would each see only one replica.
+        let index = Random::new(!number).index(self.nodes.len().max(1));
+        let from_state = |checked: &Checked<A>| (self.apps.command)(&checked.app, number);
+        let command = self.nodes.values().nth(index).and_then(|node| node.state.read(from_state));
+        command.unwrap_or_else(|| self.apps.first_command(number))
     }
 
     fn proposal(
         &mut self,
-        command: u64,
-        number: u64,
+        id: u64,
+        command: A::Command,
         session: Option<(SessionId, u64)>,
     ) -> Result<Proposal, WriteError> {
-        self.clock.on_sent(command, self.now);
-        Proposal::of::<Checked<A>>(&(command, (self.apps.command)(number)), session)
+        self.clock.on_sent(id, self.now);
+        Proposal::of::<Checked<A>>(&(id, command), session)
     }
 
     fn report(&mut self, facts: &Facts) {
@@ -206,10 +217,13 @@ impl<A: App> AppClients<A> {
             self.report(facts);
         }
         for index in 0..SESSIONS {
-            let Session { id, sequence, command, is_waiting } = self.sessions[index];
-            let Some((command, number)) = command.filter(|_| !is_waiting) else { continue };
+            let Session { id, sequence, command, is_waiting } = self.sessions[index].clone();
+            let Some((command, encoded)) = command.filter(|_| !is_waiting) else { continue };
             let proposal = match id {
-                Some(id) => self.proposal(command, number, Some((id, sequence))),
+                Some(id) => {
+                    let decoded = A::Command::decode(&encoded).expect("the command is valid");
+                    self.proposal(command, decoded, Some((id, sequence)))
+                }
                 None => Proposal::open_session(self.max_sessions),
             };
             let node = facts.leader().filter(|_| self.is_quiet());
@@ -280,6 +294,12 @@ impl<A: App> AppClients<A> {
             if let Err(what) = self.clock.on_call(&at, applied.map(|it| it.command), self.now) {
                 self.effects.push(Effect::Violation { checker: leases::NAME, what });
             }
+            let first = applied.filter(|applied| !self.history.is_applied(applied.command));
+            if let Some((kind, is_success)) = first.and_then(|first| first.outcome)
+                && let Some(kinds) = &self.apps.rules.kinds
+            {
+                kinds.count(kind, is_success);
+            }
             let result = applied.map_or(Ok(()), |applied| self.history.on_applied(applied));
             self.verify(result);
         }
@@ -326,7 +346,7 @@ impl<A: App> AppClients<A> {
         };
         let is_reply_lost = !self.is_quiet() && self.random.percent(20);
         let session = &mut self.sessions[index];
-        let (command, _) = session.command.expect("a session waits only for its command");
+        let (command, _) = session.command.clone().expect("a session waits only for its command");
         session.is_waiting = false;
         match &result {
             Ok(Output::Session(id)) => (session.id, session.sequence) = (Some(*id), 1),
@@ -354,7 +374,11 @@ impl<A: App> Clients<ServiceHost<Machine<Checked<A>>>> for AppClients<A> {
     fn start(&mut self, node: usize) -> ServiceHost<Machine<Checked<A>>> {
         let (id, (sender, updates)) = (self.next_id(), channel());
         let writer = Writer::new(id, CLUSTER, self.max_batch_bytes);
-        let app = Checked::new((self.apps.app)(), Some(self.applications.0.clone()));
+        let app = Checked::new(
+            (self.apps.app)(),
+            self.apps.rules.clone(),
+            Some(self.applications.0.clone()),
+        );
         let report = move |update| drop(sender.send(update));
         let mut machine =
             Machine::open(app, CLUSTER, id, |_| true, report).expect("the state is new");
