@@ -31,6 +31,7 @@ pub struct VoterChange {
     directory: Option<Uuid>,
     listener: Option<Listener>,
     force: bool,
+    allows_absent: bool,
 }
 
 /// The effect of a [`VoterChange`] on the current quorum.
@@ -97,12 +98,25 @@ impl VoterChange {
     /// Makes a running observer a voter. The timeout restarts while the node advances in its
     /// snapshot download, or gains on the leader's log.
     pub fn add(id: i32) -> VoterChange {
-        VoterChange { is_addition: true, id, directory: None, listener: None, force: false }
+        VoterChange {
+            is_addition: true,
+            id,
+            directory: None,
+            listener: None,
+            force: false,
+            allows_absent: false,
+        }
     }
 
     /// Removes a voter, which may be down or may be the leader.
     pub fn remove(id: i32) -> VoterChange {
         VoterChange { is_addition: false, ..VoterChange::add(id) }
+    }
+
+    /// Lets a removal succeed if the node is no voter, so that it can be repeated.
+    #[must_use]
+    pub fn allow_absent(self) -> VoterChange {
+        VoterChange { allows_absent: true, ..self }
     }
 
     /// Requires the node to have this directory id. By default the leader supplies it.
@@ -145,7 +159,9 @@ impl VoterChange {
                 if commit.is_committed(&quorum) {
                     return Ok(proposal);
                 }
-                watch.wait_for_commit("the node is a voter").await?;
+                let state =
+                    if self.is_addition { "the node is a voter" } else { "the node is no voter" };
+                watch.wait_for_commit(state).await?;
             } else if proposal.is_in_doubt(&quorum) {
                 pause().await;
             } else if self.is_addition {
@@ -207,7 +223,7 @@ impl VoterChange {
 }
 
 impl Proposal {
-    /// Returns whether there is nothing to do, because the node to add is already a voter.
+    /// Returns whether there is nothing to do, because the voters are already as requested.
     pub fn is_noop(&self) -> bool {
         self.before == self.after
     }
@@ -231,7 +247,7 @@ impl Proposal {
             // The next poll shows whether an earlier attempt succeeded.
             | ErrorCode::DUPLICATE_VOTER
             | ErrorCode::VOTER_NOT_FOUND => return Ok(Some(message)),
-            ErrorCode::UNSUPPORTED_VERSION => "raise kraft.version first: `quorate quorum upgrade`",
+            ErrorCode::UNSUPPORTED_VERSION => term("raise kraft.version first: `quorate quorum upgrade`", "call `Admin::upgrade` first"),
             ErrorCode::INVALID_REQUEST if self.is_addition => {
                 term(
                     "give the node's controller listener with its name: --endpoint NAME://HOST:PORT",
@@ -302,9 +318,10 @@ impl Proposal {
     fn unknown(&self, reason: &str) -> Error {
         let (id, verb) = (self.id, self.verb());
         let message = format!("node {id} may or may not be {verb}: {reason}");
-        ErrorKind::OutcomeUnknown.error(message).next(
+        ErrorKind::OutcomeUnknown.error(message).next(term(
             "check that a majority of the new voters is running; `quorate quorum describe` shows \
              the outcome",
-        )
+            "check that a majority of the new voters is running, and repeat the call",
+        ))
     }
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use quorate_core::message::ErrorCode;
+use quorate_core::wording::term;
 use quorate_core::{Epoch, OWN_COPY_READER, Offset, OffsetAndEpoch};
 use quorate_rpc::ApiKey;
 use quorate_wire::Uuid;
@@ -123,7 +124,10 @@ impl Download {
         if leader.partition.high_watermark <= 0 {
             return Err(ErrorKind::NoLeader
                 .error("the leader has not committed anything in its epoch yet")
-                .next("`quorate quorum describe` shows whether a majority is running"));
+                .next(term(
+                    "`quorate quorum describe` shows whether a majority is running",
+                    "check that a majority of the voters is running",
+                )));
         }
         let connection =
             BlockingConnection::open(admin.connector(), &leader.endpoint, REQUEST_TIMEOUT)?;

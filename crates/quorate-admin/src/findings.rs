@@ -205,9 +205,12 @@ impl Survey {
         let is_in_pool = pool.is_some_and(|pool| pool.members.iter().any(|it| it.node_id == id));
         let step = match links.has_leader() {
             true if is_in_pool => "The leader replaces the old disk once the node has caught up",
-            true => &format!(
-                "If the old disk is gone, run `quorate quorum remove {id}`, then `quorate quorum \
+            true => &term(
+                format!(
+                    "If the old disk is gone, run `quorate quorum remove {id}`, then `quorate quorum \
                  add {id}`"
+                ),
+                format!("If the old disk is gone, call `remove_voter({id})`, then `add_voter`"),
             ),
             false => "Start it on its original directory if that still exists",
         };

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_core::wording::term;
 use quorate_wire::Uuid;
 use quorate_wire::message::{
     DescribeQuorumNode, DescribeQuorumResponsePartition, DescribeReplicaResponse, DescribedChanges,
@@ -204,7 +205,10 @@ impl Quorum {
         }
         Err(ErrorKind::Unsupported
             .error("this cluster has static voters: its kraft.version is 0")
-            .next("run `quorate quorum upgrade` first; it needs no downtime"))
+            .next(term(
+                "run `quorate quorum upgrade` first; it needs no downtime",
+                "call `Admin::upgrade` first; it needs no downtime",
+            )))
     }
 
     pub(crate) fn rejection(&self, message: &str) -> Error {

@@ -264,7 +264,10 @@ impl Replica {
              {other}: two quorums may be using this cluster id",
             self.config.node,
         );
-        let step = "Run `quorate quorum describe` with the addresses of both";
+        let step = term(
+            "Run `quorate quorum describe` with the addresses of both",
+            "Compare the status of both nodes",
+        );
         self.raise(now, Alarm::new(AlarmKind::ConflictingLeader, other, cause, step));
     }
 

@@ -26,6 +26,7 @@ use crate::read::ReadTicket;
 use crate::start::StartError;
 use crate::transfer::TransferError;
 use crate::voters::VoterSet;
+use crate::wording::term;
 
 /// The sequence number of a write. Unlike an offset, it is not reused after a truncation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -584,9 +585,7 @@ impl fmt::Display for IntegrityFault {
                  has lost committed records"
             )?;
         }
-        f.write_str(
-            ". This node has stopped voting and fetching. Back up both directories and compare \
-             them with `quorate log dump`",
-        )
+        f.write_str(". This node has stopped voting and fetching. Back up both directories")?;
+        f.write_str(term(" and compare them with `quorate log dump`", ""))
     }
 }

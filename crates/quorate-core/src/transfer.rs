@@ -20,6 +20,7 @@ use crate::outbox::Context;
 use crate::read::Rounds;
 use crate::replica::Replica;
 use crate::role::Role;
+use crate::wording::term;
 
 /// A completed leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,9 +101,11 @@ impl fmt::Display for TransferError {
                 "the leader may have resigned, but no new leader is known yet: describe the \
                  quorum before retrying",
             ),
-            TransferError::Unsupported => f.write_str(
-                "the leader is a Java controller or an older release, and cannot transfer its \
-                 leadership: if the quorum tolerates a failure, restart it to elect another leader",
+            TransferError::Unsupported => write!(
+                f,
+                "the leader is {}an older release, and cannot transfer its leadership: if the \
+                 quorum tolerates a failure, restart it to elect another leader",
+                term("a Java controller or ", "")
             ),
             TransferError::Rejected(error) => write!(f, "the leader rejected the request: {error}"),
             TransferError::Stopped => f.write_str("the node has stopped"),

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use quorate_core::config::Recovered;
 use quorate_core::repair::Loss;
 use quorate_core::voters::VoterSet;
+use quorate_core::wording::term;
 use quorate_core::{DirectoryId, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
 use quorate_rpc::records;
 use quorate_storage::checkpoint::{self, Checkpoint};
@@ -42,7 +43,8 @@ pub enum OpenError {
     /// The directory id is missing, but a dynamic quorum requires it (KIP-853).
     #[error(
         "{file} has no directory.id, but the log is at kraft.version 1: add the directory.id under which this node \
-         is a voter (`quorate quorum describe --replication` on another node shows it)"
+         is a voter{}",
+        term(" (`quorate quorum describe --replication` on another node shows it)", "")
     )]
     NoDirectoryId {
         /// The file.

@@ -2,8 +2,9 @@
 //!
 //! A change is logged when it has been authorized, because its client can leave before the outcome.
 
-use quorate_core::NodeId;
 use quorate_core::message::{Request, UpdateVoterRequest};
+use quorate_core::wording::term;
+use quorate_core::{Endpoints, NodeId};
 use quorate_rpc::audit::{self, CHANGES};
 use quorate_rpc::extension::ExtensionRequest;
 use quorate_rpc::server::Decoded;
@@ -21,6 +22,12 @@ macro_rules! audit {
     };
 }
 
+/// An application has one listener, so its log gives only the address.
+fn describe(endpoints: &Endpoints) -> String {
+    let addresses: Vec<_> = endpoints.values().map(ToString::to_string).collect();
+    term(format!("{endpoints:?}"), addresses.join(", "))
+}
+
 /// The lines of one connection. Requests that a client repeats are logged once.
 #[derive(Default)]
 pub(crate) struct Audit {
@@ -33,7 +40,7 @@ impl Audit {
     pub(crate) fn on_request(&mut self, caller: &Caller, decoded: &Decoded) {
         match decoded {
             Decoded::Request(Request::AddVoter(request), _) => {
-                let endpoints = format!("{:?}", request.endpoints);
+                let endpoints = describe(&request.endpoints);
                 let (voter, endpoints) = (request.voter, &*audit::name(&endpoints));
                 audit!(caller, %voter, endpoints, "request to add a voter");
             }
@@ -44,7 +51,7 @@ impl Audit {
                 if self.last_update.as_deref() != Some(request) =>
             {
                 self.last_update = Some(Box::new(request.clone()));
-                let endpoints = format!("{:?}", request.endpoints);
+                let endpoints = describe(&request.endpoints);
                 let (voter, endpoints) = (request.voter, &*audit::name(&endpoints));
                 audit!(caller, %voter, endpoints, "request to update a voter");
             }

@@ -16,6 +16,7 @@ use crate::admission::{Exceeded, NodeConnections, Rate, Table};
 use crate::frame::Budget;
 use crate::rejections::Rejections;
 use crate::warn::Warnings;
+use crate::warn::logged;
 
 /// How often a waiting connection checks for a free slot.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -170,7 +171,7 @@ impl Limits {
         if let Some(address) = victim
             && self.0.limit_warnings.admit(IpAddr::from([0; 16])).is_some()
         {
-            warn!(%listener, %address, "too many unfinished handshakes; the oldest are closed");
+            warn!(listener = logged(listener), %address, "too many unfinished handshakes; the oldest are closed");
         }
         let slot = PendingSlot { limits: self.clone(), address, id, has_evicted: victim.is_some() };
         Ok((slot, evicted))
@@ -179,7 +180,7 @@ impl Limits {
     fn warn_exceeded(&self, listener: &ListenerName, peer: SocketAddr, limit: Exceeded) {
         let key = if let Exceeded::Address(_) = limit { peer.ip() } else { IpAddr::from([0; 4]) };
         if self.0.limit_warnings.admit(key).is_some() {
-            warn!(%listener, %peer, "{limit}; clients are delayed or disconnected");
+            warn!(listener = logged(listener), %peer, "{limit}; clients are delayed or disconnected");
         }
     }
 
@@ -190,17 +191,17 @@ impl Limits {
         }
         // No peer is at fault, so the unspecified address is the rate limit's key.
         if self.0.warnings.admit(IpAddr::from([0; 4])).is_some() {
-            warn!(%listener, %error, "cannot accept connections; check `ulimit -n`");
+            warn!(listener = logged(listener), %error, "cannot accept connections; check `ulimit -n`");
         }
     }
 
     pub(crate) fn complain(&self, listener: &ListenerName, peer: SocketAddr, reason: &str) {
         match self.0.warnings.admit(peer.ip()) {
-            Some(0) => warn!(%listener, %peer, "connection closed: {reason}"),
+            Some(0) => warn!(listener = logged(listener), %peer, "connection closed: {reason}"),
             Some(suppressed) => {
-                warn!(%listener, %peer, suppressed, "connection closed: {reason}");
+                warn!(listener = logged(listener), %peer, suppressed, "connection closed: {reason}");
             }
-            None => debug!(%listener, %peer, "connection closed: {reason}"),
+            None => debug!(listener = logged(listener), %peer, "connection closed: {reason}"),
         }
     }
 }

@@ -21,6 +21,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::ids::ListenerName;
 use quorate_core::message::{AddVoterRequest, Request, Via};
+use quorate_core::wording::term;
 use quorate_rpc::ApiKey;
 use quorate_rpc::create_snapshot::{SnapshotAnswer, SnapshotWish};
 use quorate_rpc::extension::api_of;
@@ -49,6 +50,7 @@ use crate::limits::{Admission, Limits};
 use crate::route::ServiceRoute;
 use crate::stream::{Stream, configure};
 use crate::traffic::{Counters, Traffic};
+use crate::warn::logged;
 
 /// How long the listener rests when the system has no socket to give.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -127,14 +129,12 @@ impl Listener {
     ) -> io::Result<Listener> {
         let sockets = Sockets::bind(&config.host, config.port).await.map_err(|error| {
             let ListenerConfig { name, host, port, .. } = &config;
-            io::Error::new(
-                error.kind(),
-                format!("listener {name} cannot bind {host}:{port}: {error}"),
-            )
+            let message = format!("listener {name} cannot bind {host}:{port}: {error}");
+            io::Error::new(error.kind(), term(message, error.to_string()))
         })?;
         let addresses = sockets.addresses()?;
         for address in &addresses {
-            info!(listener = %config.name, %address, protocol = %security.protocol, "listening");
+            info!(listener = logged(&config.name), %address, protocol = %security.protocol, "listening");
         }
         #[cfg(feature = "security")]
         if let Some(inbound) = &security.inbound {
@@ -274,7 +274,7 @@ impl Server {
         connections: &mut JoinSet<()>,
     ) -> Result<bool, Exceeded> {
         if let Err(error) = configure(&tcp) {
-            debug!(listener = %self.config.name, %peer, %error, "cannot set socket options");
+            debug!(listener = logged(&self.config.name), %peer, %error, "cannot set socket options");
             return Ok(false);
         }
         #[cfg(feature = "security")]
@@ -308,7 +308,7 @@ impl Server {
             result = self.converse(stream, reader, &mut caller, &admission) => result,
         };
         match result {
-            Ok(reason) => debug!(listener = %name, %peer, reason, "connection ended"),
+            Ok(reason) => debug!(listener = logged(name), %peer, reason, "connection ended"),
             Err(reason) => self.limits.complain(name, peer, &reason),
         }
     }
@@ -513,7 +513,7 @@ impl Server {
             && is_forced(frame.bytes.clone())
         {
             let Caller { peer, principal, .. } = caller;
-            let force = quorate_core::wording::term("--force", "`VoterChange::force`");
+            let force = term("--force", "`VoterChange::force`");
             warn!(%peer, %principal, %voter, "{} was requested with {force}", format.api.name());
         }
         Ok(decoded)

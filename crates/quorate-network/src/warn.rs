@@ -1,9 +1,12 @@
 //! The rate limit for warnings, with a clock and a lock.
 
+use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 
+use quorate_core::wording::term;
 use quorate_core::{Instant, RateLimit};
+use tracing::field::{DisplayValue, display};
 
 /// Allows one warning per subject in a minute, so that a peer cannot fill the log.
 #[derive(Debug)]
@@ -24,4 +27,10 @@ impl<K: Ord> Warnings<K> {
         let now = Instant::from_start(self.start.elapsed());
         self.limit.lock().unwrap_or_else(PoisonError::into_inner).admit(now, subject)
     }
+}
+
+/// A listener's name as the field of a log line. An application has one listener, whose name would
+/// mean nothing to it, so its lines lack that field.
+pub(crate) fn logged<N: Display>(listener: N) -> Option<DisplayValue<N>> {
+    term(Some(display(listener)), None)
 }

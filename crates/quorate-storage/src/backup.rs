@@ -6,6 +6,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use quorate_core::wording::term;
 use quorate_wire::batch::{Batch, BatchHeader, HEADER_LEN, control_records};
 use quorate_wire::control::ControlRecord;
 use sha2::{Digest as _, Sha256};
@@ -102,7 +103,8 @@ impl Reader {
         let refuse = |kind, message, step| Err(Error { kind, message, next_step: Some(step) });
         // Checked before opening, which would block on a named pipe.
         if !fs.stat(path).map_err(unreadable)?.is_file {
-            let step = "name a file that `quorate backup` wrote";
+            let step =
+                term("name a file that `quorate backup` wrote", "name a file that `backup` wrote");
             return refuse(ErrorKind::Invalid, format!("{name} is not a regular file"), step);
         }
         let file = Box::new(fs.open(path, OpenHow::Read).map_err(unreadable)?);
@@ -123,7 +125,10 @@ impl Reader {
             None => refuse(
                 ErrorKind::Invalid,
                 format!("{name} is not a backup, or its first line is damaged"),
-                "name a file that `quorate backup` wrote; decompress or decrypt it first",
+                term(
+                    "name a file that `quorate backup` wrote; decompress or decrypt it first",
+                    "name a file that `backup` wrote; decompress or decrypt it first",
+                ),
             ),
         }
     }

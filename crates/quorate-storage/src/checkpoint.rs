@@ -32,7 +32,7 @@ pub const BOOTSTRAP: OffsetAndEpoch =
 /// The file that the formatters of Kafka 3.3 to 4.3 write next to the log directory.
 pub const BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
 
-const BOOTSTRAP_NEXT: &str = "this file holds the cluster's bootstrap records: copy the file from a controller that was \
+const BOOTSTRAP_NEXT: &str = "this file holds the cluster's bootstrap records: copy the file from a node that was \
  formatted with the same options. Deleting it would change the cluster's initial state";
 
 /// No batch of a checkpoint is longer. Kafka makes them of 8 MiB at most; a reader needs no more memory than this.

@@ -1,5 +1,6 @@
 //! What can be wrong with a directory or its disk.
 
+use quorate_core::wording::term;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -89,15 +90,19 @@ pub enum StorageError {
         next: &'static str,
     },
     /// Another process has the directory open.
-    #[error("{} is locked: another process, Kafka or Quorate, has this directory open; stop it first", path.display())]
+    #[error(
+        "{} is locked: {} has this directory open; stop it first",
+        path.display(),
+        term("another process, Kafka or Quorate,", "another node")
+    )]
     Locked {
         /// The lock file.
         path: PathBuf,
     },
     /// The log starts above offset 0, and no snapshot covers the earlier records.
     #[error("{}: the log begins at offset {start}, and no snapshot covers the earlier records\
-     {BEFORE_ADVICE}copy a snapshot of offset {start} or above from another controller of this \
-     cluster; or {LEAVE}", path.display())]
+     {BEFORE_ADVICE}copy a snapshot of offset {start} or above from another {} of this \
+     cluster; or {LEAVE}", path.display(), term("controller", "node"))]
     MissingSnapshot {
         /// The first segment.
         path: PathBuf,

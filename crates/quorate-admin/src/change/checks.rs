@@ -46,8 +46,13 @@ impl VoterChange {
             if let Some(other) = self.directory.or(running.next()).filter(|d| *d != current) {
                 let message =
                     format!("node {id} is already a voter with directory {current}, not {other}");
-                return Err(Rejected.error(message).next(format!(
-                    "if its disk was replaced: `quorate quorum remove {id}`, then add it again"
+                return Err(Rejected.error(message).next(term(
+                    format!(
+                        "if its disk was replaced: `quorate quorum remove {id}`, then add it again"
+                    ),
+                    format!(
+                        "if its disk was replaced, call `remove_voter({id})`, then add it again"
+                    ),
                 )));
             }
             let nodes = description.nodes.iter().filter(|node| node.node_id == id);
@@ -106,9 +111,15 @@ impl VoterChange {
         let (id, description) = (self.id, &quorum.description);
         let voters = description.voters();
         let Some(voter) = description.voter(id) else {
+            if self.allows_absent {
+                return Ok(self.proposal(quorum, Uuid::default(), voters));
+            }
             return Err(Rejected
                 .error(format!("node {id} is not a voter (current voters: {voters})"))
-                .next("`quorate quorum describe` shows voters and observers"));
+                .next(term(
+                    "`quorate quorum describe` shows voters and observers",
+                    "check the id",
+                )));
         };
         let directory = voter.replica_directory_id;
         if let Some(given) = self.directory.filter(|given| *given != directory) {

@@ -85,10 +85,17 @@ fn majority_down(
     let ids = join_ids(voters.iter().map(|(id, _)| *id));
     let step = format!(
         "Start the missing voters ({ids}) on their original directories, or restore the network \
-         to them. Only if their data is gone for good, use `quorate recover`: see \
-         docs/operating/recover.md"
+         to them. Only if their data is gone for good, {}",
+        recovery_step()
     );
     Finding::new(FindingKind::MajorityDown, -1, &cause, &step)
+}
+
+fn recovery_step() -> &'static str {
+    term(
+        "use `quorate recover`: see docs/operating/recover.md",
+        "use `Recovery`: see docs/library/operations.md",
+    )
 }
 
 /// Whether an empty voter waits for the others, and no Quorate node has records.
@@ -125,8 +132,11 @@ fn no_leader(links: &Links<'_>, has_repair: bool) -> Finding {
     } else if has_repair {
         (
             "there is no leader, and a voter under repair cannot vote".to_owned(),
-            "Start every voter that still exists. If there is still no leader, too few intact \
-             voters are left; use `quorate recover`: see docs/operating/recover.md",
+            &*format!(
+                "Start every voter that still exists. If there is still no leader, too few intact \
+                 voters are left; {}",
+                recovery_step()
+            ),
         )
     } else if links.voters.is_empty() {
         (
@@ -139,7 +149,10 @@ fn no_leader(links: &Links<'_>, has_repair: bool) -> Finding {
     } else {
         (
             "there is no leader, and no fault is known; an election may be in progress".to_owned(),
-            "If this lasts, `quorate quorum describe` shows each node's last election",
+            term(
+                "If this lasts, `quorate quorum describe` shows each node's last election",
+                "If this lasts, read each node's log",
+            ),
         )
     };
     Finding::new(FindingKind::NoLeader, -1, &cause, step)

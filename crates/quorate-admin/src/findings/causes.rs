@@ -1,5 +1,6 @@
 //! Root causes: the findings without those that are symptoms of others.
 
+use quorate_core::wording::term;
 use quorate_wire::message::DescribeReplicaResponse;
 
 use super::links::Links;
@@ -84,7 +85,10 @@ impl Survey {
         let voters = links.leader.map(QuorumDescription::voters).unwrap_or_default();
         for id in voters.ids().filter(|id| voters.live_ids().all(|live| live != *id)) {
             let cause = format!("voter {id} is not known to keep up with the leader");
-            let step = "Stop no other voter. `quorate quorum describe` shows its progress";
+            let step = term(
+                "Stop no other voter. `quorate quorum describe` shows its progress",
+                "Stop no other voter",
+            );
             let is_named = causes.iter().any(|it| it.node == id);
             missed.extend(
                 (!is_named).then(|| Finding::new(FindingKind::LaggingVoter, id, &cause, step)),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_core::wording::join_ids;
+use quorate_core::wording::term;
 use quorate_wire::Uuid;
 use quorate_wire::message::{DescribeReplicaResponse, DescribedVoter};
 
@@ -13,8 +14,10 @@ use crate::Survey;
 pub(super) fn mismatches(survey: &Survey) -> Vec<Finding> {
     let kind = FindingKind::ClusterIdMismatch;
     if !is_tie(survey) {
-        let step =
-            "Check the address, and run `quorate info` on that node. Do not edit meta.properties";
+        let step = term(
+            "Check the address, and run `quorate info` on that node. Do not edit meta.properties",
+            "Check the address, and that node's cluster name. Do not edit meta.properties",
+        );
         let foreign = survey.foreign.iter();
         return foreign.map(|it| Finding::new(kind, it.node, &it.reason, step)).collect();
     }

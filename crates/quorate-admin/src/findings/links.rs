@@ -196,8 +196,11 @@ impl<'a> Links<'a> {
         let failed = self.with(DescribedLink::UNAUTHENTICATED).collect();
         blame(FindingKind::AuthenticationFailed, failed, |edge| {
             let (from, target, reason) = (edge.from, edge.target(), &edge.link.reason);
-            let step = "Compare the certificates, trust stores, credentials and security protocols \
-                        of both nodes with `quorate config check`";
+            let step = term(
+                "Compare the certificates, trust stores, credentials and security protocols \
+                        of both nodes with `quorate config check`",
+                "Compare the certificates and the security settings of both nodes",
+            );
             (format!("node {from} cannot authenticate with {target}: {reason}"), step.to_owned())
         })
     }

@@ -12,6 +12,8 @@ use quorate_core::config::Config;
 use quorate_core::message::{FetchRequest, FetcherHighWatermark, QuorumDescription};
 use quorate_core::{Epoch, Instant, NodeId, ReplicaKey};
 
+use super::{Driver, Replies};
+
 /// The time of silence or lag that raises an alarm. A restart takes less.
 const LASTING: Duration = Duration::from_secs(30);
 const MAX_RECOVERY: Duration = Duration::from_secs(120);
@@ -72,6 +74,16 @@ pub(super) struct Attendance {
     /// The last observation as the leader.
     observed_at: Instant,
     voters: BTreeMap<NodeId, Record>,
+    /// See [`Driver::set_listed_voters`].
+    listed: Option<Vec<NodeId>>,
+}
+
+impl<R: Replies> Driver<R> {
+    /// Sets the voters in an application's configuration. It only changes the advice about a silent
+    /// voter that is not among them.
+    pub fn set_listed_voters(&mut self, listed: Option<Vec<NodeId>>) {
+        self.alarms.attendance.listed = listed;
+    }
 }
 
 impl Attendance {
@@ -159,6 +171,17 @@ impl Attendance {
         dropouts.map_or(Duration::ZERO, |it| it.last.since(it.first))
     }
 
+    fn step_for_silent(&self, voter: NodeId) -> String {
+        if self.listed.as_ref().is_none_or(|listed| listed.contains(&voter)) {
+            return format!("Start node {voter}, or read its log");
+        }
+        format!(
+            "Node {voter} is not in the leader's list for `create_or_join`, but a shorter list \
+             removes no voter. If the node is gone for good, call `remove_voter({voter})`; \
+             otherwise start it",
+        )
+    }
+
     pub(super) fn add_alarms(&self, now: Instant, leader: NodeId, alarms: &mut Vec<Alarm>) {
         if self.epoch.is_none() {
             return;
@@ -169,7 +192,7 @@ impl Attendance {
                 let cause = format!(
                     "voter {voter} has acknowledged nothing to leader {leader} for over {limit} s",
                 );
-                let step = format!("Start node {voter}, or read its log");
+                let step = self.step_for_silent(voter);
                 alarms.push(Alarm::new(AlarmKind::VoterDown, voter, cause, step));
             }
             let is_recent = |it: &Dropouts| {

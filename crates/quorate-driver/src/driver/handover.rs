@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use quorate_core::io::Input;
+use quorate_core::wording::term;
 use quorate_core::{Epoch, Instant};
 
 use super::{Driver, Replies, TARGET};
@@ -100,8 +101,8 @@ impl<R: Replies> Driver<R> {
         if self.is_service_busy() {
             tracing::warn!(
                 target: TARGET,
-                "giving up the leadership before the work in progress is committed; if a Java \
-                 controller takes over, check for offline partitions"
+                "giving up the leadership before the work in progress is committed{}",
+                term("; if a Java controller takes over, check for offline partitions", "")
             );
         }
     }

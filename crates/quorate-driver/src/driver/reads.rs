@@ -16,6 +16,7 @@ use std::time::Duration;
 use quorate_core::io::{CorrelationId, Input, Reply};
 use quorate_core::message::{ErrorCode, Unreachable};
 use quorate_core::read::{ReadState, ReadTicket, Requester};
+use quorate_core::wording::term;
 use quorate_core::{Epoch, Instant, Offset};
 use quorate_rpc::extension::{ExtensionRequest, ExtensionResponse};
 
@@ -42,11 +43,20 @@ pub enum ReadError {
     /// No leader confirmed the read in time, or the local state machine is too far behind.
     #[error("the read timed out: no leader with a majority is reachable, or this node is behind")]
     TimedOut,
-    /// The leader is a Java controller or an older release.
-    #[error("the leader is a Java controller or an older release, and cannot confirm reads")]
+    /// The leader does not support reads, because it is an older release or another implementation.
+    #[error(
+        "the leader is {}an older release, and cannot confirm reads",
+        term("a Java controller or ", "")
+    )]
     Unsupported,
-    /// This node lacks the CLUSTER_ACTION permission on the leader.
-    #[error("the leader denied the read: grant this node CLUSTER_ACTION on the cluster")]
+    /// The leader's authorizer has denied the request.
+    #[error(
+        "the leader denied the read: {}",
+        term(
+            "grant this node CLUSTER_ACTION on the cluster",
+            "let its authorizer accept this node"
+        )
+    )]
     Unauthorized,
     /// The limit on waiting reads has been reached.
     #[error("too many reads are waiting: wait for earlier reads, then try again")]

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use quorate_core::ListenerName;
+use quorate_core::wording::term;
 use quorate_rpc::ApiKey;
 use quorate_rpc::sasl::{Handshake, Rejection, Step};
 use quorate_rpc::service::Principal;
@@ -34,6 +35,7 @@ use crate::frame::{FrameError, FrameReader, write_all};
 use crate::rejections::Rejections;
 use crate::stream::Stream;
 use crate::warn::Warnings;
+use crate::warn::logged;
 use crate::{ListenerSecurity, SecurityProtocol};
 
 /// Enough for a Kerberos ticket with group data. Differs from Kafka, whose default is 512 KiB.
@@ -137,7 +139,10 @@ impl ListenerSecurity {
                 if protocol.has_sasl() { ServerTls::for_sasl(&own) } else { ServerTls::new(&own) }?;
             Ok((
                 tls.clone(),
-                Reloader::start(format!("listener {listener}"), move || tls.reload())?,
+                Reloader::start(
+                    term(format!("listener {listener}"), "the listener".to_owned()),
+                    move || tls.reload(),
+                )?,
             ))
         });
         let tls = tls.transpose()?;
@@ -375,7 +380,7 @@ impl Inbound {
         let response = handshake.succeed(response, &principal, lifetime)?;
         let (now, is_renewal) = (Instant::now(), caller.session.is_some());
         let next_renewal = if is_renewal { now + MIN_RENEWAL_INTERVAL } else { now };
-        debug!(listener = %self.listener, peer = %caller.peer, %principal, mechanism, is_renewal, "authenticated");
+        debug!(listener = logged(&self.listener), peer = %caller.peer, %principal, mechanism, is_renewal, "authenticated");
         *caller = Caller {
             peer: caller.peer,
             principal,
@@ -403,9 +408,11 @@ impl Inbound {
         let (listener, limit) = (&self.listener, &self.failures[usize::from(principal.is_some())]);
         match limit.admit(peer.ip()) {
             Some(suppressed) => {
-                warn!(%listener, %peer, principal, reason, suppressed, "authentication failed");
+                warn!(listener = logged(listener), %peer, principal, reason, suppressed, "authentication failed");
             }
-            None => debug!(%listener, %peer, principal, reason, "authentication failed"),
+            None => {
+                debug!(listener = logged(listener), %peer, principal, reason, "authentication failed")
+            }
         }
     }
 }

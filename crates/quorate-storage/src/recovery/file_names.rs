@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use quorate_core::wording::term;
 use quorate_core::{Epoch, Offset};
 
 use super::Note;
@@ -30,8 +31,13 @@ pub(crate) fn check_names(
                 return Err(StorageError::unreadable(&path, "name", reason));
             }
         } else if name.contains(".checkpoint") && !is_leftover_checkpoint(name) {
-            notes
-                .push(Note::new(path, "is not a valid checkpoint name, and Kafka would not start"));
+            notes.push(Note::new(
+                path,
+                term(
+                    "is not a valid checkpoint name, and Kafka would not start",
+                    "is not a valid checkpoint name",
+                ),
+            ));
         } else if name.ends_with(".swap") && name != repair::MARKER_FILE {
             let reason = "this file belongs to log compaction, but the metadata log is never compacted; \
              move it out of the directory";

@@ -14,6 +14,7 @@
 use std::path::Path;
 
 use quorate_core::io::ElectionState;
+use quorate_core::wording::term;
 use quorate_core::{DirectoryId, Offset, OffsetAndEpoch, ReplicaKey};
 use quorate_wire::control::ControlRecord;
 
@@ -275,7 +276,8 @@ fn needed(error: StorageError, why: &str) -> StorageError {
     let StorageError::Corrupt { path, position, reason } = error else { return error };
     let reason = format!(
         "{reason}{BEFORE_ADVICE}{why}, so this snapshot is needed: copy the file of this name, or \
-         a later snapshot of the same epoch, from another controller of this cluster; or {LEAVE}"
+         a later snapshot of the same epoch, from another {} of this cluster; or {LEAVE}",
+        term("controller", "node")
     );
     StorageError::Corrupt { path, position, reason }
 }

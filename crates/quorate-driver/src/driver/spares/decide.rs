@@ -4,6 +4,7 @@
 //! leader can finish a swap that another began.
 
 use quorate_core::NodeId;
+use quorate_core::wording::term;
 
 use super::VoterPolicy;
 
@@ -224,8 +225,8 @@ impl Quorum<'_> {
         self.improve_zones().or_else(|| {
             let id = self.voters().find(|it| !self.policy.members.contains_key(&it.id))?.id;
             wait(format!(
-                "voter {id} is not in the pool, but keeps its vote until it fails or `quorate \
-                 quorum reassign` moves it"
+                "voter {id} is not in the pool, but keeps its vote until it fails or {}",
+                term("`quorate quorum reassign` moves it", "`remove_voter` removes it")
             ))
         })
     }
