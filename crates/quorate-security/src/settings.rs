@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::RefUnwindSafe;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::{Secret, SecurityError};
@@ -25,6 +26,14 @@ pub struct Settings {
     listener: Option<String>,
     mechanism: Option<String>,
     lookup: Option<Arc<Lookup>>,
+    pub(crate) pem_files: Option<Arc<PemFiles>>,
+}
+
+/// The stores of mutual TLS. Kafka has no keys for a certificate and a key in separate files.
+pub(crate) struct PemFiles {
+    pub(crate) certificate: PathBuf,
+    pub(crate) key: PathBuf,
+    pub(crate) authorities: PathBuf,
 }
 
 impl Settings {
@@ -32,6 +41,13 @@ impl Settings {
     pub fn new<K: Into<String>, V: AsRef<str>>(pairs: impl IntoIterator<Item = (K, V)>) -> Self {
         let values = pairs.into_iter().map(|(key, value)| (key.into(), trimmed(value.as_ref())));
         Self { values: Arc::new(values.collect()), ..Self::default() }
+    }
+
+    /// The settings of mutual TLS, with a certificate chain, its private key and the trusted
+    /// authorities in three PEM files.
+    pub fn from_pem_files(certificate: PathBuf, key: PathBuf, authorities: PathBuf) -> Self {
+        let settings = Self::new([("security.protocol", "SSL"), ("ssl.client.auth", "required")]);
+        Self { pem_files: Some(Arc::new(PemFiles { certificate, key, authorities })), ..settings }
     }
 
     /// Makes inline stores reload like files. `lookup` returns the present value of each of some

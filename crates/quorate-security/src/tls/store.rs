@@ -42,6 +42,8 @@ pub(super) struct Source {
 
 enum Origin {
     File(PathBuf),
+    /// PEM files that are read as one store.
+    Parts(Vec<PathBuf>),
     /// The values of `keys`, and their text at startup.
     Inline {
         settings: Settings,
@@ -86,11 +88,29 @@ enum Format {
 
 impl Source {
     pub(super) fn key_store(settings: &Settings) -> Result<Option<Self>, SecurityError> {
+        if let Some(files) = &settings.pem_files {
+            let label = format!("{} with {}", files.certificate.display(), files.key.display());
+            // One file may hold both.
+            let mut parts = vec![files.key.clone(), files.certificate.clone()];
+            parts.dedup();
+            return Ok(Some(Self::without_passwords(label, Origin::Parts(parts))));
+        }
         Self::new(settings, "ssl.keystore", &["ssl.keystore.key", "ssl.keystore.certificate.chain"])
     }
 
     pub(super) fn trust_store(settings: &Settings) -> Result<Option<Self>, SecurityError> {
+        if let Some(files) = &settings.pem_files {
+            let label = files.authorities.display().to_string();
+            let origin = Origin::File(files.authorities.clone());
+            return Ok(Some(Self::without_passwords(label, origin)));
+        }
         Self::new(settings, "ssl.truststore", &["ssl.truststore.certificates"])
+    }
+
+    fn without_passwords(label: String, origin: Origin) -> Self {
+        let key = "it with `ListenerSecurity` and `Connector`, or use an unencrypted PEM file";
+        let password = Password { key: key.to_owned(), value: None };
+        Self { label, origin, password: password.clone(), key_password: password }
     }
 
     fn new(
@@ -138,7 +158,7 @@ impl Source {
     pub(super) fn initial(&self) -> Result<Content, Problem> {
         match &self.origin {
             Origin::Inline { initial, .. } => Ok(initial.clone()),
-            Origin::File(_) => self.read(),
+            Origin::File(_) | Origin::Parts(_) => self.read(),
         }
     }
 
@@ -152,6 +172,12 @@ impl Source {
                 Some(Err(reason)) => Err(Problem::new(reason, "no restart is needed")),
             },
             Origin::File(path) => read_file(path).map_err(unreadable),
+            Origin::Parts(paths) => {
+                let parts = paths.iter().map(|path| read_pem_part(path));
+                let parts = parts.collect::<Result<Vec<_>, _>>()?;
+                let parts: Vec<_> = parts.iter().map(|part| part.as_slice()).collect();
+                Ok(Content::new(parts.join(&b'\n')))
+            }
         }
     }
 
@@ -226,6 +252,17 @@ pub(super) fn open_file(path: &Path) -> io::Result<(File, usize)> {
         return Err(io::Error::other("not a regular file of at most 16 MiB"));
     }
     Ok((File::open(path)?, metadata.len().try_into().unwrap_or(0)))
+}
+
+/// Names the file in its errors, because the label of its store has several.
+fn read_pem_part(path: &Path) -> Result<Content, Problem> {
+    let name = path.display();
+    let content = read_file(path).map_err(|error| unreadable(error).after(format!("{name}:")))?;
+    if pem::count_blocks(&content) == 0 {
+        let next_step = "use a file in ASCII or UTF-8 with a line that starts with -----BEGIN";
+        return Err(Problem::new(format!("{name} is not a PEM file"), next_step));
+    }
+    Ok(content)
 }
 
 fn read_file(path: &Path) -> io::Result<Content> {
