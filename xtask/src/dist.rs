@@ -23,10 +23,19 @@ const COMPLETIONS: [(&str, &str); 3] = [
 ];
 
 /// The manual's pages on the library. They keep their paths, so that the links to them work.
-const LIBRARY_PAGES: [&str; 5] = [
+const LIBRARY_PAGES: [&str; 14] = [
     "crates/quorate-node/src/program.md",
     "crates/quorate-node/src/app/guide.md",
+    "crates/quorate-node/src/app/guide/clusters.md",
+    "crates/quorate-node/src/app/guide/commands.md",
+    "crates/quorate-node/src/app/guide/coordination.md",
+    "crates/quorate-node/src/app/guide/databases.md",
+    "crates/quorate-node/src/app/guide/upgrades.md",
+    "crates/quorate-node/src/app/guide/security.md",
+    "crates/quorate-node/src/app/guide/testing.md",
+    "crates/quorate-node/src/app/guide/limits.md",
     "crates/quorate-app/src/format.md",
+    "examples/coordinator/README.md",
     "examples/kv/README.md",
     "examples/sqlite/README.md",
 ];

@@ -71,6 +71,7 @@ pub(super) fn with_mode<T>(mode: Mode, call: impl FnOnce() -> T) -> T {
 /// | `Duration`, `SystemTime` | Nanoseconds as a `u128`; a time counts from 1970 |
 /// | `IpAddr`, `Ipv4Addr`, `Ipv6Addr` | 4 or 16 bytes |
 /// | `Arc<T>` | As `T` |
+/// | `Epoch`, `Offset`, `SessionId` | As their number. In a serde type, store that number, the field `0`. |
 ///
 /// With the feature `serde`, `Json` and `Compact` cover your own types.
 pub trait Codec: Sized {

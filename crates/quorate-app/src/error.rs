@@ -59,14 +59,17 @@ pub enum WriteError {
     /// Not every node has the version that the command [requires](super::App::required_version).
     #[error(
         "not applied: the command requires version {required} of the application on every node, \
-         but {}; upgrade and start all nodes first",
-        lowest.map_or("not all have reported theirs".to_owned(), |it| format!("one has {it}"))
+         but {cause}; upgrade and start all nodes, or stop the observers that you no longer need, \
+         which then count for {} s more",
+        crate::OBSERVER_TIMEOUT.as_secs()
     )]
     VersionTooLow {
         /// The version that the command requires.
         required: u32,
         /// The lowest version among the nodes, if it is known.
         lowest: Option<u32>,
+        /// A text that names the nodes in the way, as the leader saw them a few seconds ago.
+        cause: String,
     },
     /// A majority of the voters has another [digest](super::App::digest) than this node.
     #[error("not appended: this node's state differs from that of most voters; use another node")]

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::codec::Mode;
-use super::{Codec, Result, WriteError, record};
+use super::{Codec, Result, WriteError, record, versions};
 
 /// The newest stored format that this release reads.
 pub const LATEST_FORMAT: u8 = 3;
@@ -46,7 +46,7 @@ impl Level {
     pub(super) fn allows(&self, required: u32) -> Result<(), WriteError> {
         match self.lowest.unwrap_or(0) >= required {
             true => Ok(()),
-            false => Err(WriteError::VersionTooLow { required, lowest: self.lowest }),
+            false => Err(versions::refusal(required, self.lowest, &[])),
         }
     }
 

@@ -28,6 +28,7 @@ mod snapshot;
 mod state;
 #[cfg(test)]
 mod tests;
+mod versions;
 mod writer;
 
 use std::time::Duration;
@@ -51,6 +52,7 @@ pub use self::shared::SharedState;
 pub use self::snapshot::{Snapshot, SnapshotReader, SnapshotWriter};
 pub use self::state::Save;
 pub use self::state::{Applied, Output};
+pub use self::versions::{NodeVersion, OBSERVER_TIMEOUT};
 pub use self::writer::{Batch, Writer};
 
 /// Any error of an [`App`] or a [`Codec`].

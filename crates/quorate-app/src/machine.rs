@@ -22,6 +22,7 @@ use super::forward::{Forward, put_rejection};
 use super::state::State;
 use super::{
     App, Applied, Deadlines, Level, Reports, SharedState, StateError, header, record, reports,
+    versions,
 };
 
 /// The number of writers that a leader remembers in one epoch. It resigns rather than forget one.
@@ -171,20 +172,25 @@ impl<A: App> Machine<A> {
         cx: &mut Context<'_>,
     ) -> Result<Vec<u8>, ErrorCode> {
         let envelope = request.decode::<EnvelopeRequest>();
-        let is_report =
-            envelope.as_ref().is_ok_and(|it| it.request_data.starts_with(&reports::HEADER));
+        let has_header = |header: &[u8]| {
+            envelope.as_ref().is_ok_and(|envelope| envelope.request_data.starts_with(header))
+        };
+        let is_report = has_header(&reports::HEADER);
+        let is_for_versions = has_header(&versions::HEADER);
         if let Some(authorizer) = &self.authorizer {
             // A replica that may not write must still report its version.
-            let api = if is_report { ApiKey::Fetch } else { request.api() };
+            let api = if is_report || is_for_versions { ApiKey::Fetch } else { request.api() };
             authorizer.authorize(api, request.context())?;
         }
         let envelope = envelope.map_err(|_| ErrorCode::INVALID_REQUEST)?;
-        match is_report {
-            true => {
-                self.reports.on_report(cx.now(), &envelope).map_err(|_| ErrorCode::INVALID_REQUEST)
-            }
-            false => self.append(&envelope, cx),
-        }
+        let response = if is_report {
+            self.reports.on_report(cx.now(), &envelope)
+        } else if is_for_versions {
+            self.reports.on_versions_request(&envelope)
+        } else {
+            return self.append(&envelope, cx);
+        };
+        response.map_err(|_| ErrorCode::INVALID_REQUEST)
     }
 
     /// Appends the valid records of a request once, and returns the list of the others.

@@ -16,7 +16,7 @@ use quorate_wire::message::EnvelopeRequest;
 
 use super::codec::take;
 use super::level::{LATEST_FORMAT, Level};
-use super::{Codec, Result, record};
+use super::{Codec, NodeVersion, Result, WriteError, record, versions};
 
 pub(super) const HEADER: [u8; 4] = (31_005_u32 << 16 | 1).to_be_bytes();
 
@@ -76,6 +76,8 @@ struct Inner {
     ties: u32,
     divergence: Option<Divergence>,
     nodes: BTreeMap<NodeId, Node>,
+    /// The leader's latest list. It only explains refusals.
+    versions: Vec<NodeVersion>,
 }
 
 #[derive(Debug, Default)]
@@ -107,6 +109,7 @@ impl Reports {
             ties: 0,
             divergence: None,
             nodes: BTreeMap::new(),
+            versions: Vec::new(),
         })))
     }
 
@@ -234,6 +237,49 @@ impl Reports {
             Some(current) => lowest < current || (lowest > current && has_all && is_complete),
         };
         is_due.then(|| Level::new(level.format.max(possible), Some(lowest)).record())
+    }
+
+    /// On a leader: the version in this node's current report.
+    pub fn version_of(&self, now: Instant, node: NodeId) -> Option<u32> {
+        let inner = self.lock();
+        let report = inner.nodes.get(&node).filter(|report| now.since(report.at) < LIFETIME);
+        report.map(|report| report.version)
+    }
+
+    /// Stores the leader's list of the nodes that count for the cluster's version.
+    pub fn set_versions(&self, versions: Vec<NodeVersion>) {
+        self.lock().versions = versions;
+    }
+
+    /// Returns the request for the leader's list, if other nodes hold this one's version back.
+    pub fn versions_request(&self) -> Option<EnvelopeRequest> {
+        let inner = self.lock();
+        if inner.version <= inner.level.lowest.unwrap_or(0) {
+            return None;
+        }
+        let data = [&versions::HEADER[..], inner.cluster.as_bytes()].concat();
+        Some(EnvelopeRequest { request_data: data.into(), ..Default::default() })
+    }
+
+    /// Returns the data of the response to that request.
+    pub(super) fn on_versions_request(&self, request: &EnvelopeRequest) -> Result<Vec<u8>> {
+        let inner = self.lock();
+        if request.request_data.strip_prefix(&versions::HEADER) != Some(inner.cluster.as_bytes()) {
+            return Err("the request is from another cluster".into());
+        }
+        let mut response = Vec::new();
+        inner.versions.encode(&mut response)?;
+        Ok(response)
+    }
+
+    /// The error for a command of node `own` that requires a higher version than `lowest`.
+    pub fn version_refusal(&self, own: i32, required: u32, lowest: Option<u32>) -> WriteError {
+        let inner = self.lock();
+        if inner.version < required {
+            let cause = format!("this node, {own}, has version {}", inner.version);
+            return WriteError::VersionTooLow { required, lowest, cause };
+        }
+        versions::refusal(required, lowest, &inner.versions)
     }
 
     /// On a leader: returns the record that asks every node for a digest, unless that would tell

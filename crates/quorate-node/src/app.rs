@@ -1,3 +1,4 @@
+#![doc = page_links!()]
 #![doc = include_str!("app/guide.md")]
 
 mod backup;
@@ -5,8 +6,11 @@ mod barrier;
 mod builder;
 mod error;
 mod format;
+#[cfg(any(doc, doctest))]
+pub mod guide;
 mod initial_state;
 mod join;
+mod leading;
 mod link;
 mod metrics;
 mod pace;
@@ -22,6 +26,9 @@ mod sender;
 mod session;
 mod status;
 mod survivor;
+mod timeouts;
+#[cfg(feature = "security")]
+mod tls;
 
 pub use bytes::Bytes;
 pub use quorate_app::{
@@ -42,6 +49,8 @@ pub use self::recovery::{Recovered, Recovery};
 pub use self::replicated::{Replicated, Written};
 pub use self::session::Session;
 pub use self::status::Status;
+#[cfg(feature = "security")]
+pub use self::tls::Tls;
 pub use crate::raw::{Histogram, ReadError, StorageHealth, TransferError, Transferred};
 #[doc(inline)]
 pub use crate::readiness::NotReady;

@@ -10,6 +10,10 @@ use quorate_driver::Retention;
 use quorate_driver::apply::SnapshotTriggers;
 use quorate_network::{Limits, ListenerConfig, MAX_BATCH_BYTES};
 use rustix::process::{Resource, getrlimit};
+use tokio::sync::Semaphore;
+
+/// Timers are multiplied, and added to the clock. This limit is above all that Kafka's keys can set.
+const MAX_TIMER: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// A node's configuration.
 #[derive(Clone, Debug)]
@@ -73,16 +77,42 @@ impl NodeConfig {
         limits
     }
 
-    /// Validates the settings, and fills in those that are chosen at startup.
-    pub(crate) fn prepare(&mut self) -> io::Result<()> {
-        let core = &mut self.core;
+    /// Refuses the settings with which a thread of the node would panic, or could do no work.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let core = &self.core;
         if core.max_batch_bytes > MAX_BATCH_BYTES {
-            let message = format!(
+            return Err(format!(
                 "max_batch_bytes is {}, but followers accept at most {MAX_BATCH_BYTES}; lower it",
                 core.max_batch_bytes
-            );
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
+            ));
         }
+        let queue = self.max_waiting_proposals;
+        if !(1..=Semaphore::MAX_PERMITS).contains(&queue) {
+            let limit = Semaphore::MAX_PERMITS;
+            return Err(format!("max_waiting_proposals is {queue}, but must be from 1 to {limit}"));
+        }
+        let timers = [
+            ("election_timeout", core.election_timeout),
+            ("election_backoff_max", core.election_backoff_max),
+            ("fetch_timeout", core.fetch_timeout),
+            ("request_timeout", core.request_timeout),
+            ("retry_backoff", core.retry_backoff),
+            ("linger", core.linger),
+            ("high_watermark_linger", core.high_watermark_linger),
+            ("hint_delay", core.hint_delay),
+        ];
+        for (name, value) in timers {
+            if value > MAX_TIMER {
+                return Err(format!("{name} is {value:?}, but must be at most a year; lower it"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Validates the settings, and fills in those that are chosen at startup.
+    pub(crate) fn prepare(&mut self) -> io::Result<()> {
+        self.check().map_err(|message| io::Error::new(io::ErrorKind::InvalidInput, message))?;
+        let core = &mut self.core;
         if core.seed == 0 {
             core.seed = RandomState::new().hash_one(core.node);
         }

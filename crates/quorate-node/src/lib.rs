@@ -11,10 +11,28 @@
 //! | Cargo feature | Adds |
 //! |---|---|
 //! | `serde` | `app::Json` and `app::Compact`, which encode serde types |
-//! | `security` | TLS and SASL |
+//! | `security` | `app::Tls`, and SASL |
 //!
 #![doc = include_str!("program.md")]
 #![forbid(unsafe_code)]
+
+/// The links between the guide's pages, for rustdoc. The pages define them too, as files for the
+/// manual, but Markdown takes the first definition.
+macro_rules! page_links {
+    () => {
+        "
+[clusters]: crate::app::guide::clusters
+[commands]: crate::app::guide::commands
+[coordination]: crate::app::guide::coordination
+[databases]: crate::app::guide::databases
+[upgrades]: crate::app::guide::upgrades
+[security]: crate::app::guide::security
+[testing]: crate::app::guide::testing
+[limits]: crate::app::guide::limits
+
+"
+    };
+}
 
 pub mod app;
 mod config;

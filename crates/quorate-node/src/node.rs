@@ -70,7 +70,8 @@ pub enum StartError {
     Replica(#[from] quorate_core::StartError),
     /// A listener cannot be bound.
     #[error(
-        "cannot listen on {listener} ({address}): {source}; free the port, or correct {}",
+        "cannot listen on {}: {source}; free the port, or correct {}",
+        term(format!("{listener} ({address})"), address.clone()),
         term("`listeners`", "the address")
     )]
     Listen {
@@ -124,6 +125,7 @@ impl Node {
             security: Security::default(),
             voter_policy: None,
             spare_id: None,
+            listed_voters: None,
         }
     }
 
@@ -175,6 +177,8 @@ pub struct NodeBuilder<F: FileSystem> {
     voter_policy: Option<VoterPolicy>,
     /// See [`Driver::give_up_borrowed_id`].
     pub(crate) spare_id: Option<DirectoryId>,
+    /// See [`Driver::set_listed_voters`].
+    pub(crate) listed_voters: Option<Vec<NodeId>>,
 }
 
 impl<F: FileSystem> NodeBuilder<F> {
@@ -378,8 +382,16 @@ async fn build<F: FileSystem>(
     leadership: watch::Sender<Leadership>,
     groups: Arc<AtomicU64>,
 ) -> Result<DriverThread, StartError> {
-    let NodeBuilder { directory, config, limits, resolver, security, voter_policy, spare_id } =
-        builder;
+    let NodeBuilder {
+        directory,
+        config,
+        limits,
+        resolver,
+        security,
+        voter_policy,
+        spare_id,
+        listed_voters,
+    } = builder;
     let cluster = directory.cluster_id().to_owned();
     let bootstrap = directory.bootstrap_records().to_vec();
     let (fs, options) = directory.opened_with();
@@ -391,6 +403,7 @@ async fn build<F: FileSystem>(
     if let Some(spare_id) = spare_id {
         driver.give_up_borrowed_id(spare_id);
     }
+    driver.set_listed_voters(listed_voters);
     let snapshots = store.snapshots();
 
     let (context, context_view) = watch::channel(ServerContext {

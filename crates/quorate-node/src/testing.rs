@@ -60,7 +60,7 @@ type Settings<A> = Box<dyn Fn(Builder<A>) -> Builder<A> + Send + Sync>;
 /// - code that your commands do not reach, and state that neither the comparison nor a reply shows.
 ///
 /// `open` returns the application for a temporary directory. A state on disk must keep its files
-/// there, because the same directory is passed again to reopen it. The [guide](app#leases-and-timers)
+/// there, because the same directory is passed again to reopen it. The [guide](app::guide::testing#unit-tests)
 /// has an example.
 ///
 /// # Errors

@@ -179,7 +179,7 @@ async fn a_long_read_is_current_at_its_start_and_delays_no_write() -> Result<()>
 
 #[test]
 fn the_guide_quotes_the_example() {
-    let guide = include_str!("../../../crates/quorate-node/src/app/guide.md");
+    let guide = include_str!("../../../crates/quorate-node/src/app/guide/databases.md");
     let source = concat!(include_str!("../src/lib.rs"), include_str!("../src/main.rs"));
     let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
     let recipes: Vec<_> = guide.split("```rs\n").skip(1).collect();

@@ -39,7 +39,11 @@ pub(super) fn check(baseline: &Path) -> Result<String> {
     }
 
     let mut old_api = reexports::inline(old_api, |name| load(&old_dir, name))?;
-    let new_api = reexports::inline(new_api, |name| load(&new_dir, name))?;
+    let mut new_api = reexports::inline(new_api, |name| load(&new_dir, name))?;
+    for (variant, field) in removals::added_fields(&changelog, super::LAST_RELEASE.0) {
+        let exists = removals::remove_field(&mut new_api, variant, field);
+        ensure!(exists, "the changelog adds {field} to {variant}, but it has no such field");
+    }
     for name in removals::opened_enums(&changelog, super::LAST_RELEASE.0) {
         let was_exhaustive = removals::open_enum(&mut old_api, name);
         ensure!(was_exhaustive, "the changelog opens {name}, but the baseline has no such enum");

@@ -1,5 +1,5 @@
 //! The changes that the next release makes to the API of `quorate-node` on purpose: re-exports that
-//! it removes, and enums that it leaves open for new variants.
+//! it removes, enums that it leaves open for new variants, and fields that it adds to variants.
 
 use serde_json::Value;
 
@@ -15,6 +15,32 @@ pub(super) fn listed<'a>(changelog: &'a str, baseline: &str) -> Vec<&'a str> {
 pub(super) fn opened_enums<'a>(changelog: &'a str, baseline: &str) -> Vec<&'a str> {
     let name = |line: &'a str| line.split_once("` is no longer exhaustive")?.0.rsplit('`').next();
     lines_since(changelog, baseline).filter_map(name).collect()
+}
+
+/// Returns each `FIELD` of which the changelog says "has the new field `FIELD`", with the variant
+/// that precedes those words.
+pub(super) fn added_fields<'a>(changelog: &'a str, baseline: &str) -> Vec<(&'a str, &'a str)> {
+    let names = |line: &'a str| {
+        let (before, after) = line.split_once("` has the new field `")?;
+        Some((before.rsplit("::").next()?, after.split('`').next()?))
+    };
+    lines_since(changelog, baseline).filter_map(names).collect()
+}
+
+/// Deletes a field of a variant from rustdoc JSON, and returns whether it existed.
+pub(super) fn remove_field(api: &mut Value, variant: &str, field: &str) -> bool {
+    let fields = "/inner/variant/kind/struct/fields";
+    let items = api["index"].as_object().into_iter().flatten();
+    let mut variants = items.filter(|(_, item)| item["name"] == variant);
+    let found = variants.find_map(|(id, item)| {
+        let mut ids = item.pointer(fields)?.as_array()?.iter();
+        let position = ids.position(|id| api["index"][id.to_string()]["name"] == field)?;
+        Some((id.clone(), position))
+    });
+    let Some((id, position)) = found else { return false };
+    let list = api["index"][id].pointer_mut(fields).and_then(Value::as_array_mut);
+    list.expect("the field was found in this list").remove(position);
+    true
 }
 
 fn lines_since<'a>(changelog: &'a str, baseline: &str) -> impl Iterator<Item = &'a str> {
@@ -82,6 +108,21 @@ mod tests {
         assert!(open_enum(&mut api, "Key"));
         assert!(!open_enum(&mut api, "Key"));
         assert!(!open_enum(&mut api, "Other"));
+    }
+
+    #[test]
+    fn a_listed_field_is_removed_once() {
+        let changelog =
+            "#\n## Unreleased\n1. **`Error::Low` has the new field `cause`.**\n## 0.1.5\n";
+        assert_eq!(added_fields(changelog, "0.1.5"), [("Low", "cause")]);
+        let mut api = json!({"index": {
+            "1": {"name": "Low", "inner": {"variant": {"kind": {"struct": {"fields": [2, 3]}}}}},
+            "2": {"name": "lowest"},
+            "3": {"name": "cause"},
+        }});
+        assert!(remove_field(&mut api, "Low", "cause"));
+        assert!(!remove_field(&mut api, "Low", "cause"));
+        assert_eq!(api["index"]["1"]["inner"]["variant"]["kind"]["struct"]["fields"], json!([2]));
     }
 
     #[test]

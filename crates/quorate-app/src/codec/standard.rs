@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use quorate_core::{Epoch, Offset};
 
 use super::{Codec, decode_fields, encode_fields, put_field, take_field};
-use crate::Result;
+use crate::{Result, SessionId};
 
 impl Codec for u8 {
     fn encode(&self, out: &mut Vec<u8>) -> Result<()> {
@@ -78,6 +79,9 @@ converted! {
     usize as u64: |it| u64::try_from(*it)?, |it| it.try_into()?;
     isize as i64: |it| i64::try_from(*it)?, |it| it.try_into()?;
     char as u32: |it| u32::from(*it), |it| it.try_into()?;
+    Epoch as i32: |epoch| epoch.0, |number| Epoch(number);
+    Offset as i64: |offset| offset.0, |number| Offset(number);
+    SessionId as u64: |id| id.0, |number| SessionId(number);
     Ipv4Addr as u32: |it| it.to_bits(), |it| it.into();
     Ipv6Addr as u128: |it| it.to_bits(), |it| it.into();
     Duration as u128: |it| it.as_nanos(), |nanos| {

@@ -85,7 +85,7 @@ fn version_2_of_the_stored_format_does_not_change() {
 #[test]
 fn replicas_refuse_a_command_above_the_lowest_version_and_the_leader_keeps_it_out_of_format_1() {
     let command = || Proposal::of::<Versioned>(&1, None);
-    let too_low = Err(WriteError::VersionTooLow { required: 1, lowest: Some(0) });
+    let too_low = Err(crate::versions::refusal(1, Some(0), &[]));
     assert_eq!(upgraded().apply(command()), too_low);
 
     let mut leader = Fixture::new();

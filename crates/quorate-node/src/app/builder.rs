@@ -21,6 +21,7 @@ use super::rival::RivalCheck;
 use super::sender::Sender;
 use super::{
     App, FormatError, LISTENER, Replicated, StartError, VoterPool, initial_state, replaced,
+    timeouts,
 };
 use crate::raw::{Node, NodeConfig};
 use crate::readiness::Readiness;
@@ -44,6 +45,7 @@ pub struct Builder<A> {
     membership: Option<Membership>,
     pool: Option<VoterPool>,
     timeout: Duration,
+    failure_timeout: Option<Duration>,
     snapshot_bytes: Option<u64>,
     max_sessions: u32,
     max_format: u8,
@@ -70,6 +72,7 @@ impl<A: App> Builder<A> {
             membership: None,
             pool: None,
             timeout: Duration::from_secs(10),
+            failure_timeout: None,
             snapshot_bytes: None,
             max_sessions: 10_000,
             max_format: LATEST_FORMAT,
@@ -105,6 +108,8 @@ impl<A: App> Builder<A> {
     /// Nothing else records that a cluster has existed. So keep the list current, or name the other
     /// nodes in [`peers`](Builder::peers): each of them must then respond before a cluster is
     /// created. A voter that was [removed](Replicated::remove_voter) stays out while it has its disk.
+    ///
+    /// **A shorter list removes no voter.** Call [`remove_voter`](Replicated::remove_voter) first.
     pub fn create_or_join(
         self,
         cluster: &str,
@@ -148,6 +153,16 @@ impl<A: App> Builder<A> {
     /// Sets how long writes and reads wait, across elections. The default is 10 seconds.
     pub fn timeout(self, timeout: Duration) -> Self {
         Builder { timeout: timeout.min(MAX_TIMEOUT), ..self }
+    }
+
+    /// Sets how long a leader may be silent before the voters replace it, and scales the other Raft
+    /// timeouts with it. The default is 2 seconds, and the range is 100 ms to one hour. Use the same
+    /// value on all nodes, and keep the [`timeout`](Builder::timeout) above twice this value.
+    ///
+    /// It should cover the longest sync, pause and round trip that must not cause an election. A
+    /// crashed process and a [lost host](Builder::host_probes) are noticed sooner at any value.
+    pub fn failure_timeout(self, failure_timeout: Duration) -> Self {
+        Builder { failure_timeout: Some(failure_timeout), ..self }
     }
 
     /// Sets the amount of log between two snapshots. By default it is the size of the last
@@ -233,6 +248,13 @@ impl<A: App> Builder<A> {
         Builder { host_probes: is_enabled, ..self }
     }
 
+    /// Turns mutual TLS on, for this node's listener and its connections to the others. It replaces
+    /// the [`connector`](Builder::connector) and the [listener's security](Builder::listener_security).
+    #[cfg(feature = "security")]
+    pub fn tls(self, tls: super::Tls) -> Self {
+        self.connector(tls.connector).listener_security(tls.listener)
+    }
+
     /// Sets how this node connects to the others. The default is plaintext.
     pub fn connector(self, connector: Connector) -> Self {
         Builder { connector, ..self }
@@ -250,7 +272,7 @@ impl<A: App> Builder<A> {
         Builder { authorizer: Some(Arc::new(authorizer)), ..self }
     }
 
-    /// Changes any other setting, such as the Raft timeouts. It runs after the settings above.
+    /// Changes any other setting, such as a single Raft timeout. It runs after the settings above.
     pub fn configure(mut self, change: impl FnOnce(&mut NodeConfig) + Send + 'static) -> Self {
         self.configure.push(Box::new(change));
         self
@@ -331,6 +353,10 @@ impl<A: App> Builder<A> {
         };
         let mut builder = Node::builder(directory, config).connector(self.connector.clone());
         builder.spare_id = spare_id;
+        // With a pool, the list names only the first voters.
+        if let Some(membership) = self.membership.as_ref().filter(|_| self.pool.is_none()) {
+            builder.listed_voters = Some(membership.ids());
+        }
         builder.limits.scales_snapshot_interval = is_scaled;
         builder.limits.times_only_small_snapshots = has_default_interval;
         builder.limits.pipelining = self.pipelining;
@@ -347,8 +373,14 @@ impl<A: App> Builder<A> {
             return Err(error);
         }
         reports.set_starting(false);
-        let sender =
-            Sender::new(&link, &node, &core, &self.connector, reports, self.digest_interval);
+        let sender = Sender::new(
+            &link,
+            &node,
+            &core,
+            &self.connector,
+            reports.clone(),
+            self.digest_interval,
+        );
         node.runtime.spawn(sender.run());
         if let Some(task) = end_doubt {
             node.runtime.spawn(task);
@@ -379,6 +411,7 @@ impl<A: App> Builder<A> {
             node,
             link,
             state,
+            reports,
             barriers,
             admin,
             readiness: readiness.into(),
@@ -447,7 +480,12 @@ impl<A: App> Builder<A> {
         config.snapshots.bytes_between = self.interval_bytes();
         config.snapshots.interval = Some(SMALL_STATE_INTERVAL);
         config.retention.bytes = Some(self.interval_bytes());
+        if let Some(failure_timeout) = self.failure_timeout {
+            timeouts::scale(&mut config.core, failure_timeout)?;
+        }
         self.configure.drain(..).for_each(|change| change(&mut config));
+        config.check().map_err(StartError::Setting)?;
+        timeouts::check(&config.core)?;
         if self.pool.is_some() && !config.core.static_voters.is_empty() {
             let problem = "a voter pool needs a dynamic quorum; leave `static_voters` empty";
             return Err(StartError::Setting(problem.to_owned()));

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use quorate_admin::existence::{Action, Mode, decide, survey};
 use quorate_admin::{Admin, VoterChange};
-use quorate_core::{DirectoryId, Endpoint, Epoch, ReplicaKey};
+use quorate_core::{DirectoryId, Endpoint, Epoch, NodeId, ReplicaKey};
 use quorate_driver::{Directory, OpenError, random_directory_id};
 use quorate_network::Connector;
 use quorate_storage::format::create_dirs;
@@ -45,6 +45,10 @@ impl Membership {
     /// This node's address, if it is one of the voters.
     pub(super) fn address(&self) -> Option<&String> {
         self.voters.iter().find(|(id, _)| *id == self.node).map(|(_, address)| address)
+    }
+
+    pub(super) fn ids(&self) -> Vec<NodeId> {
+        self.voters.iter().map(|(id, _)| NodeId(*id)).collect()
     }
 
     /// Formats the directory, unless it is this node's already. It blocks.

@@ -10,8 +10,9 @@ use quorate_app::{Deadlines, Output, Proposal, Update, WriteError, Writer};
 use quorate_core::voters::VoterSet;
 use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch};
 use quorate_driver::driver::StopReason;
-use tokio::sync::{Notify, Semaphore, oneshot, watch};
+use tokio::sync::{Notify, Semaphore, oneshot};
 
+use super::status::Published;
 use super::{Status, Stopped};
 use crate::runtime::clock::Clock;
 
@@ -38,7 +39,7 @@ pub(super) struct Link<R> {
     pub(super) deadlines: OnceLock<Deadlines>,
     pub(super) clock: Clock,
     pub(super) timeout: Duration,
-    pub(super) status: watch::Sender<Status>,
+    pub(super) status: Published,
     /// Wakes the sender when there are unsent writes.
     pub(super) unsent: Notify,
     /// Wakes the sender when the voters may have changed.
@@ -59,7 +60,7 @@ impl<R> Link<R> {
             deadlines: OnceLock::new(),
             clock: Clock::start(),
             timeout,
-            status: watch::Sender::new(Status::new(id)),
+            status: Published::new(Status::new(id)),
             unsent: Notify::new(),
             control: Notify::new(),
             stop: Notify::new(),
@@ -89,7 +90,7 @@ impl<R> Link<R> {
 
     /// Records the nodes that outnumber this one with another digest.
     pub(super) fn set_rivals(&self, rivals: &[i32]) {
-        let voters = &self.status.borrow().voters;
+        let voters = &self.status.current().voters;
         let against = voters.iter().filter(|id| rivals.contains(id)).count();
         self.is_outvoted.store(against > voters.len() / 2, Relaxed);
     }
@@ -147,7 +148,7 @@ impl<R> Link<R> {
                 self.control.notify_one();
             }
             Update::Level(level) => {
-                self.status.send_modify(|status| {
+                self.status.change(|status| {
                     (status.format, status.lowest_version) = (level.format, level.lowest);
                 });
             }
@@ -165,7 +166,7 @@ impl<R> Link<R> {
     }
 
     fn set_applied(&self, applied: Offset) {
-        self.status.send_modify(|status| (status.applied, status.time) = (applied, self.time()));
+        self.status.change(|status| (status.applied, status.time) = (applied, self.time()));
     }
 
     pub(super) fn time(&self) -> Duration {
@@ -174,9 +175,8 @@ impl<R> Link<R> {
 
     pub(super) fn set_voters(&self, voters: &VoterSet) {
         let voters: Vec<_> = voters.ids().map(|id| id.0).collect();
-        self.status.send_if_modified(|status| {
-            std::mem::replace(&mut status.voters, voters) != status.voters
-        });
+        self.status
+            .change_if(|status| std::mem::replace(&mut status.voters, voters) != status.voters);
     }
 
     /// Publishes the end of the node.
@@ -191,9 +191,10 @@ impl<R> Link<R> {
             }
         };
         self.update(Writer::stop);
-        self.status.send_modify(|status| {
+        self.status.change(|status| {
             (status.leader, status.stopped) = (None, Some(stopped.clone()));
         });
+        self.status.close();
         stopped
     }
 }

@@ -1,17 +1,18 @@
-//! Reads, and the transfer of leadership.
+//! Reads.
 
-use quorate_core::{NodeId, Offset};
+use quorate_core::Offset;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::{App, ReadError, Replicated, TransferError, Transferred};
+use super::{App, ReadError, Replicated};
 
 impl<A: App> Replicated<A> {
     /// Reads the state linearizably: it includes every write that finished before this call, on any
     /// node. The leader confirms its leadership with one round trip, which concurrent reads share.
     /// Nothing is written to disk.
     ///
-    /// `read` runs on the calling task and delays writes, so keep it short.
+    /// `read` runs on the calling task and delays writes, so keep it short. It may call
+    /// [`status`](Replicated::status) and [`read_local`](Replicated::read_local).
     ///
     /// # Errors
     /// See [`ReadError`]. It is always safe to try again.
@@ -77,19 +78,15 @@ impl<A: App> Replicated<A> {
     }
 
     /// Reads this node's state as it is. It can be stale, and after a start it can be older than
-    /// before. The call blocks while a batch is applied or a snapshot is loaded.
+    /// before. **The call blocks its thread** while a batch is applied or a snapshot is loaded, so
+    /// in a task use [`read_at_least`](Replicated::read_at_least) with `Offset(0)`.
     ///
     /// # Errors
     /// The node has stopped.
+    ///
+    /// # Panics
+    /// If a method of the [`App`] that takes `&mut self` calls it for its own node.
     pub fn read_local<T>(&self, read: impl FnOnce(&A) -> T) -> Result<T, ReadError> {
         self.0.state.read(read).ok_or(ReadError::Stopped)
-    }
-
-    /// Makes the voter `to` the leader. Writes wait meanwhile, and none is lost.
-    ///
-    /// # Errors
-    /// See [`TransferError`].
-    pub async fn transfer_leadership(&self, to: i32) -> Result<Transferred, TransferError> {
-        self.0.node.handle().transfer(NodeId(to)).await
     }
 }

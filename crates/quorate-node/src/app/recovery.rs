@@ -124,6 +124,12 @@ impl Recovery {
         Recovery { connector, ..self }
     }
 
+    /// Connects to those addresses with mutual TLS.
+    #[cfg(feature = "security")]
+    pub fn tls(self, tls: super::Tls) -> Recovery {
+        self.connector(tls.connector)
+    }
+
     /// Drops the command at `end` and **all later ones**, to get past a command that stops the
     /// nodes ("cannot apply offset N") or was a mistake. The source keeps them, and [`Recovered`]
     /// counts them.

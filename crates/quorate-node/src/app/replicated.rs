@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorate_admin::{Admin, VoterChange};
-use quorate_app::{Output, Proposal, SharedState};
+use quorate_app::{Output, Proposal, Reports, SharedState};
 use quorate_core::Offset;
 use quorate_wire::message::Listener;
 use tokio::sync::watch;
@@ -21,13 +21,15 @@ use crate::raw::{Node, NotTaken};
 /// A running replica of an [`App`]. Cheap to clone. Dropping the last clone shuts the node down in
 /// the background.
 ///
-/// Every method works on every node: the leader, a follower or an observer.
+/// Every method works on every node: the leader, a follower or an observer. The guide says
+/// [which of them block or wait](super::guide::commands#blocking-and-waiting).
 pub struct Replicated<A: App>(pub(super) Arc<Inner<A>>);
 
 pub(super) struct Inner<A: App> {
     pub(super) node: Arc<Node>,
     pub(super) link: Arc<Link<A::Reply>>,
     pub(super) state: SharedState<A>,
+    pub(super) reports: Reports,
     pub(super) barriers: Barriers,
     pub(super) admin: Admin,
     pub(super) readiness: std::sync::Mutex<crate::readiness::Readiness>,
@@ -43,6 +45,7 @@ pub struct Written<R> {
     /// The result of [`App::apply`].
     pub reply: R,
     /// The offset of the command, or of its retry. See [`Replicated::read_at_least`].
+    /// [`Status::applied`] is an end offset, so a node has applied the command once that is greater.
     pub offset: Offset,
 }
 
@@ -82,15 +85,15 @@ impl<A: App> Replicated<A> {
     /// Keeps a command out of the log while a node may be unable to read it. The replicas check the
     /// version again when they apply the command.
     fn check(&self, command: &Proposal) -> Result<(), WriteError> {
-        let status = self.0.link.status.borrow();
-        let (format, lowest) = (status.format, status.lowest_version);
+        let status = self.0.link.status.current();
+        let Status { id, format, lowest_version: lowest, .. } = *status;
         drop(status);
         if format == 1 {
             command.check_format_1::<A::Command>()?;
         }
         match command.required() {
             required if required <= lowest.unwrap_or(0) => Ok(()),
-            required => Err(WriteError::VersionTooLow { required, lowest }),
+            required => Err(self.0.reports.version_refusal(id, required, lowest)),
         }
     }
 
@@ -128,12 +131,13 @@ impl<A: App> Replicated<A> {
     }
 
     /// Removes a voter, which may be down or may be the leader. It refuses a change after which the
-    /// running voters would not be a majority.
+    /// running voters would not be a majority. It succeeds for a node that is no voter, so it can be
+    /// repeated. A removed node that keeps running is an observer.
     ///
     /// # Errors
     /// See [`VoterError`].
     pub async fn remove_voter(&self, id: i32) -> Result<(), VoterError> {
-        Ok(self.0.admin.change_voter(VoterChange::remove(id)).await?)
+        Ok(self.0.admin.change_voter(VoterChange::remove(id).allow_absent()).await?)
     }
 
     /// Returns a client of this cluster, for descriptions, reassignments and forced changes.
@@ -144,11 +148,15 @@ impl<A: App> Replicated<A> {
     /// Returns this node's current status. It does not wait.
     pub fn status(&self) -> Status {
         // Readers see a batch before its status is published.
-        Status { time: self.0.link.time(), ..self.0.link.status.borrow().clone() }
+        Status { time: self.0.link.time(), ..self.0.link.status.current().clone() }
     }
 
     /// Subscribes to the status, which changes with every applied batch. Keep borrows of the value
     /// short, because they block the node.
+    ///
+    /// The channel closes after the status with [`stopped`](Status::stopped), so `changed` and
+    /// `wait_for` then fail. A node that is cut off does not close it: see the guide's
+    /// [recipe](super::guide::coordination#watching-for-changes).
     pub fn watch(&self) -> watch::Receiver<Status> {
         self.0.link.status.subscribe()
     }

@@ -3,10 +3,11 @@
 //!
 //! **An upgrade of an application, from end to end.** This module sends the node's version and
 //! digest to the leader, where `app/reports.rs` compares them. A record in the log then changes the
-//! `app/level.rs` of every replica.
+//! `app/level.rs` of every replica. Until then, `app/versions.rs` explains a refused write.
 
 use std::time::Duration;
 
+use quorate_app::{Codec, NodeVersion, OBSERVER_TIMEOUT};
 use quorate_core::alarms::{Alarm, AlarmKind};
 use quorate_core::message::{ErrorCode, QuorumDescription};
 use quorate_core::{Epoch, Instant, NodeId};
@@ -29,8 +30,6 @@ const UNVERIFIED: &str = "this node joined with a database that may differ from 
 const UNVERIFIED_STEP: &str = "Implement `App::digest`, which compares the states. Or call \
     `Replicated::snapshot` on the leader, move this node's state and directory away, and let it \
     join again";
-/// An observer counts until it has not fetched for this long, so that it can restart.
-const OBSERVER_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl<R: Send + 'static> Sender<R> {
     /// Runs while the leader stays the same.
@@ -47,11 +46,14 @@ impl<R: Send + 'static> Sender<R> {
             let (request, on_response) = self.reports.report(self.id);
             let response = match leader {
                 Some(leader) if leader != self.id => {
-                    self.send_report(leader, &request, &mut client).await
+                    self.call_leader(leader, &request, &mut client).await
                 }
                 _ => self.reports.on_report(clock.now(), &request).ok(),
             };
-            response.as_deref().map(on_response);
+            let has_reached_leader = response.as_deref().map(on_response).is_some();
+            if let Some(leader) = leader.filter(|leader| *leader != self.id && has_reached_leader) {
+                self.fetch_versions(leader, &mut client).await;
+            }
             if !self.reports.has_waiting_deadline() {
                 waits_since = clock.now();
             }
@@ -60,7 +62,9 @@ impl<R: Send + 'static> Sender<R> {
                 self.publish(is_clock_stopped).await.filter(|quorum| quorum.epoch == epoch);
             if let (Some(token), Some(quorum)) = (&token, quorum) {
                 let now = clock.now();
-                let mut records = Vec::from_iter(self.next_level(now, elected_at, &quorum));
+                let versions = self.versions(now, &quorum);
+                let mut records = Vec::from_iter(self.next_level(now, elected_at, &versions));
+                self.reports.set_versions(versions);
                 if now.since(checked_at) >= self.digest_interval {
                     checked_at = now;
                     records.extend(self.reports.next_check());
@@ -88,8 +92,18 @@ impl<R: Send + 'static> Sender<R> {
         }
     }
 
+    /// Keeps a current list for refused writes, which then need not wait for the leader.
+    async fn fetch_versions(&self, leader: NodeId, client: &mut Option<Client>) {
+        let mut versions = None;
+        if let Some(request) = self.reports.versions_request() {
+            let response = self.call_leader(leader, &request, client).await;
+            versions = response.and_then(|data| Codec::decode(&data).ok());
+        }
+        self.reports.set_versions(versions.unwrap_or_default());
+    }
+
     /// A failure needs no log line: the replica reports a leader that it cannot reach.
-    async fn send_report(
+    async fn call_leader(
         &self,
         leader: NodeId,
         request: &quorate_wire::message::EnvelopeRequest,
@@ -122,7 +136,7 @@ impl<R: Send + 'static> Sender<R> {
             alarms.push(Alarm::new(kind, self.id, UNVERIFIED, UNVERIFIED_STEP));
         }
         let (quorum, error) = self.handle.on_app_report(alarms).await?;
-        self.link.status.send_if_modified(|status| {
+        self.link.status.change_if(|status| {
             let is_changed = (status.diverged_at, &status.snapshot_error) != (at, &error);
             (status.diverged_at, status.snapshot_error) = (at, error);
             is_changed
@@ -130,16 +144,26 @@ impl<R: Send + 'static> Sender<R> {
         quorum
     }
 
+    /// The nodes that count for the cluster's level: all voters, and the observers that may run.
+    fn versions(&self, now: Instant, quorum: &QuorumDescription) -> Vec<NodeVersion> {
+        let voters = quorum.voters.iter().map(|replica| (replica, true));
+        let observers = quorum.observers.iter().map(|replica| (replica, false));
+        let nodes = voters.chain(observers).map(|(replica, is_voter)| NodeVersion {
+            id: replica.key.id.0,
+            is_voter,
+            version: self.reports.version_of(now, replica.key.id),
+            silence: replica.last_fetch.unwrap_or(OBSERVER_TIMEOUT),
+        });
+        nodes.filter(|node| node.is_voter || node.silence < OBSERVER_TIMEOUT).collect()
+    }
+
     fn next_level(
         &self,
         now: Instant,
         elected_at: Instant,
-        quorum: &QuorumDescription,
+        nodes: &[NodeVersion],
     ) -> Option<bytes::Bytes> {
-        let observers = quorum.observers.iter();
-        let observers =
-            observers.filter(|it| it.last_fetch.is_some_and(|age| age < OBSERVER_TIMEOUT));
-        let members: Vec<_> = quorum.voters.iter().chain(observers).map(|it| it.key.id).collect();
+        let members: Vec<_> = nodes.iter().map(|node| NodeId(node.id)).collect();
         // An observer may need a fetch timeout to notice that the leader has changed.
         let has_met_all = now.since(elected_at) >= self.fetch_timeout.saturating_mul(2);
         self.reports.next_level(now, &members, has_met_all)

@@ -126,7 +126,7 @@ impl<R: Send + 'static> Sender<R> {
         let mut changes = self.handle.leadership();
         loop {
             let Leadership { epoch, leader, token } = changes.borrow_and_update().clone();
-            self.link.status.send_modify(|status| {
+            self.link.status.change(|status| {
                 (status.epoch, status.leader) = (epoch, leader.map(|id| id.0));
             });
             let send = async {

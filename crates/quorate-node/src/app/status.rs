@@ -1,8 +1,10 @@
-//! The status of a node.
+//! The status of a node, and its publication.
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_core::{Epoch, NodeId, Offset};
+use tokio::sync::watch;
 
 use super::Stopped;
 
@@ -54,8 +56,59 @@ impl Status {
         }
     }
 
-    /// Whether this node leads, as far as it knows.
+    /// Whether this node leads, as far as it knows. For work that only the leader may do, use
+    /// [`while_leading`](super::Replicated::while_leading).
     pub fn is_leader(&self) -> bool {
         self.leader == Some(self.id)
+    }
+}
+
+/// The current status, and the channel of its subscribers.
+pub(super) struct Published {
+    /// A subscriber's code runs under the channel's lock, and may ask for the status. So the node
+    /// reads this copy, whose lock is never held while a thread waits.
+    current: Mutex<Status>,
+    /// `None` once the node has stopped, which ends every wait for a change.
+    sender: Mutex<Option<watch::Sender<Status>>>,
+    receiver: watch::Receiver<Status>,
+}
+
+impl Published {
+    pub(super) fn new(status: Status) -> Published {
+        let (sender, receiver) = watch::channel(status.clone());
+        Published { current: Mutex::new(status), sender: Mutex::new(Some(sender)), receiver }
+    }
+
+    pub(super) fn current(&self) -> MutexGuard<'_, Status> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn subscribe(&self) -> watch::Receiver<Status> {
+        let mut receiver = self.receiver.clone();
+        receiver.mark_unchanged();
+        receiver
+    }
+
+    pub(super) fn change(&self, change: impl FnOnce(&mut Status)) {
+        self.change_if(|status| {
+            change(status);
+            true
+        });
+    }
+
+    /// Notifies the subscribers only if `change` returns true.
+    pub(super) fn change_if(&self, change: impl FnOnce(&mut Status) -> bool) {
+        let is_changed = change(&mut self.current());
+        if is_changed && let Some(sender) = &*self.sender() {
+            sender.send_modify(|published| published.clone_from(&self.current()));
+        }
+    }
+
+    pub(super) fn close(&self) {
+        self.sender().take();
+    }
+
+    fn sender(&self) -> MutexGuard<'_, Option<watch::Sender<Status>>> {
+        self.sender.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::net::TcpListener;
 
-use quorate_node::app::{self, Replicated};
+use quorate_node::app::{self, ReadError, Replicated, TransferError};
 
 use crate::app::fleet::{Fleet, wait_for};
 use crate::app::{List, cluster, eventually, write};
@@ -11,7 +11,18 @@ use crate::app::{List, cluster, eventually, write};
 #[track_caller]
 fn assert_for_programs(error: impl Error, advice: &str) {
     let text = error.to_string();
-    let words = [" --", "controller.", "node.id", "log.dir", "`listeners`"];
+    let words = [
+        " --",
+        "controller",
+        "node.id",
+        "log.dir",
+        "`listeners`",
+        "CONTROLLER",
+        "`quorate ",
+        "Kafka",
+        "Java",
+        "CLUSTER_ACTION",
+    ];
     assert!(text.contains(advice) && !words.iter().any(|it| text.contains(it)), "{text}");
 }
 
@@ -30,6 +41,17 @@ async fn errors_of_a_start_name_no_property() {
     });
     let error = alone.start(List::default()).await.unwrap_err();
     assert_for_programs(error, "`Config::bootstrap_servers`");
+
+    let running = builder().listen("127.0.0.1:0").start(List::default()).await.unwrap();
+    assert_for_programs(builder().start(List::default()).await.unwrap_err(), "is locked");
+    running.shutdown().await.unwrap();
+}
+
+#[test]
+fn errors_of_reads_and_transfers_name_nothing_of_kafka() {
+    assert_for_programs(ReadError::Unsupported, "older release");
+    assert_for_programs(ReadError::Unauthorized, "authorizer");
+    assert_for_programs(TransferError::Unsupported, "older release");
 }
 
 #[tokio::test]
@@ -37,7 +59,8 @@ async fn errors_of_voter_changes_name_no_flag() {
     let mut cluster = cluster(3).await;
     write(&cluster.node(1), "a").await;
     let admin = cluster.node(1).admin().with_timeout(std::time::Duration::from_secs(3));
-    for id in [2, 3] {
+    // A removal can be repeated.
+    for id in [2, 3, 3] {
         cluster.node(1).remove_voter(id).await.unwrap();
     }
     eventually(|| cluster.node(1).status().voters == [1]).await;

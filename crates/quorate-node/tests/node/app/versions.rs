@@ -74,10 +74,13 @@ async fn a_new_command_waits_for_the_last_node_and_then_stops_only_a_downgraded_
     assert_eq!(write(&cluster.node(1), 1).await, Ok(1));
 
     version.store(2, Relaxed);
-    let too_low = Err(WriteError::VersionTooLow { required: 2, lowest: Some(1) });
     for id in [1, 2] {
         cluster.restart(id).await.unwrap();
-        assert_eq!(write(&cluster.node(id), 2).await, too_low);
+        let refused = write(&cluster.node(id), 2).await;
+        assert!(matches!(
+            refused,
+            Err(WriteError::VersionTooLow { required: 2, lowest: Some(1), .. })
+        ));
         assert_eq!(write(&cluster.node(3), 0).await, Ok(1));
     }
     cluster.restart(3).await.unwrap();
@@ -99,6 +102,43 @@ async fn a_new_command_waits_for_the_last_node_and_then_stops_only_a_downgraded_
 }
 
 #[tokio::test]
+async fn a_refusal_names_the_removed_voter_and_then_the_wait_for_it() {
+    async fn wait_for_refusal(node: Replicated<Release>, expected: &str) {
+        let deadline = std::time::Instant::now() + LONG;
+        loop {
+            let text = write(&node, 2).await.unwrap_err().to_string();
+            if text.contains(expected) {
+                return;
+            }
+            assert!(std::time::Instant::now() < deadline, "{text}");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    let version = Arc::new(AtomicU32::new(1));
+    let next = version.clone();
+    let app = move |_| Release { version: next.load(Relaxed), sum: 0, error: 0 };
+    let mut cluster = Cluster::start_with(3, app, patient).await.unwrap();
+    write(&cluster.node(1), 1).await.unwrap();
+    cluster.node(1).remove_voter(3).await.unwrap();
+    version.store(2, Relaxed);
+    for id in [1, 2] {
+        cluster.restart(id).await.unwrap();
+    }
+    // One of the two is a follower, which learns the names from the leader.
+    for id in [1, 2] {
+        wait_for_refusal(cluster.node(id), "but observer 3 has version 1;").await;
+    }
+    wait_for_refusal(cluster.node(3), "but this node, 3, has version 1;").await;
+
+    cluster.kill(3).await;
+    for id in [1, 2] {
+        let wait = "but observer 3 does not report (if it has stopped, wait ";
+        wait_for_refusal(cluster.node(id), wait).await;
+    }
+}
+
+#[tokio::test]
 async fn an_old_cluster_changes_its_format_only_when_voters_and_observers_agree() {
     let is_held = Arc::new(AtomicBool::new(true));
     let held = is_held.clone();
@@ -106,9 +146,9 @@ async fn an_old_cluster_changes_its_format_only_when_voters_and_observers_agree(
     let app = |_| Release { version: 1, sum: 0, error: 0 };
     let mut cluster = Cluster::start_with(1, app, settings).await.unwrap();
     let observer = cluster.join().await.unwrap();
-    let unknown = Err(WriteError::VersionTooLow { required: 1, lowest: None });
     assert_eq!(write(&cluster.node(observer), 0).await, Ok(0));
-    assert_eq!(write(&cluster.node(observer), 1).await, unknown);
+    let refused = write(&cluster.node(observer), 1).await;
+    assert!(matches!(refused, Err(WriteError::VersionTooLow { required: 1, lowest: None, .. })));
 
     is_held.store(false, Relaxed);
     cluster.restart(1).await.unwrap();
