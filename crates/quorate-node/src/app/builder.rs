@@ -302,6 +302,9 @@ impl<A: App> Builder<A> {
         if self.max_format == 0 {
             return Err(StartError::Setting("max_format is 0, but formats start at 1".to_owned()));
         }
+        if let Some(failure_timeout) = self.failure_timeout {
+            timeouts::check_failure_timeout(failure_timeout)?;
+        }
         let policy = self.pool.as_ref().map(VoterPool::policy).transpose()?;
         self.peers.extend(self.pool.iter().flat_map(VoterPool::addresses));
         if let Some(membership) = &self.membership {
@@ -481,7 +484,7 @@ impl<A: App> Builder<A> {
         config.snapshots.interval = Some(SMALL_STATE_INTERVAL);
         config.retention.bytes = Some(self.interval_bytes());
         if let Some(failure_timeout) = self.failure_timeout {
-            timeouts::scale(&mut config.core, failure_timeout)?;
+            timeouts::scale(&mut config.core, failure_timeout);
         }
         self.configure.drain(..).for_each(|change| change(&mut config));
         config.check().map_err(StartError::Setting)?;

@@ -79,7 +79,8 @@ impl<A: App> Replicated<A> {
 
     /// Reads this node's state as it is. It can be stale, and after a start it can be older than
     /// before. **The call blocks its thread** while a batch is applied or a snapshot is loaded, so
-    /// in a task use [`read_at_least`](Replicated::read_at_least) with `Offset(0)`.
+    /// in a task use [`read_at_least`](Replicated::read_at_least) with `Offset(0)`. That also waits
+    /// for the first record, and fails on a node that is outvoted.
     ///
     /// # Errors
     /// The node has stopped.

@@ -16,7 +16,8 @@ pub struct Status {
     pub id: i32,
     /// The current epoch.
     pub epoch: Epoch,
-    /// The id of its leader, once known.
+    /// The id of its leader, once known. It stays while no majority can elect another, so ask
+    /// [`Metrics::is_ready`](super::Metrics::is_ready) whether that leader works.
     pub leader: Option<i32>,
     /// The ids of the voters, in ascending order.
     pub voters: Vec<i32>,

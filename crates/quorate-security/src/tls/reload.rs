@@ -204,7 +204,7 @@ impl Stores {
         }
         // Nodes that connect to each other usually have the same trust store.
         if !is_server
-            && settings.listener().is_some()
+            && (settings.listener().is_some() || settings.pem_files.is_some())
             && let (Some(leaf), Some(file)) = (stores.identities.leaf(), &stores.key_file)
             && let Err(error @ (CertificateError::UnknownIssuer | CertificateError::BadSignature)) =
                 stores.verify(&stores.identities)

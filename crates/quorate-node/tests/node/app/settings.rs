@@ -40,6 +40,7 @@ async fn the_failure_timeout_works_at_both_ends_of_its_range() {
     for outside in [Duration::from_millis(99), Duration::MAX] {
         let text = refusal(fleet.builder(1, &[1]).failure_timeout(outside)).await;
         assert!(text.contains("from 100 ms to one hour"), "{text}");
+        assert!(!fleet.dir(1).exists());
     }
     for (end, count) in [(Duration::from_millis(100), 1), (Duration::from_secs(3600), 2)] {
         let builder = fleet.builder(1, &[1]).failure_timeout(end);
