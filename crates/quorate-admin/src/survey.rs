@@ -252,7 +252,7 @@ impl Survey {
             );
             return ErrorKind::NoLeader.error("there is no leader").next(step);
         }
-        let node = term("controller", "node");
+        let unreachable = term("cannot reach any controller", "cannot reach any node");
         let broker = self.failure.as_ref().filter(|it| it.detail == Some(Detail::Broker));
         if let Some(broker) = broker {
             // The controllers that it names may need other credentials, or be out of reach.
@@ -261,7 +261,7 @@ impl Survey {
             let kind = self.denial.as_ref().map_or(ErrorKind::Unreachable, Error::kind);
             let (first, at, reason) = (broker.message(), &other.endpoint, &other.reason);
             return kind
-                .error(format!("cannot reach any {node}: {first}; {at}: {reason}"))
+                .error(format!("{unreachable}: {first}; {at}: {reason}"))
                 .next(term(
                     "check --bootstrap-controller and --command-config, and that a controller runs",
                     "check the addresses and the connector, and that a node runs",
@@ -277,19 +277,17 @@ impl Survey {
         }
         if let Some(failure) = &self.failure {
             return ErrorKind::Unreachable
-                .error(format!("cannot reach any {node}: {}", failure.message()))
-                .next(format!(
-                    "that address accepts connections; see the {node}'s log, and try again"
-                ))
+                .error(format!("{unreachable}: {}", failure.message()))
+                .next("that address accepts connections; see the node's log, and try again")
                 .of_running_node();
         }
         let first = self.unreachable.first().map(|n| format!(": {}: {}", n.endpoint, n.reason));
-        ErrorKind::Unreachable
-            .error(format!("cannot reach any {node}{}", first.unwrap_or_default()))
-            .next(term(
+        ErrorKind::Unreachable.error(format!("{unreachable}{}", first.unwrap_or_default())).next(
+            term(
                 "check --bootstrap-controller, and that a controller is running there",
                 "check the addresses, and that a node is running there",
-            ))
+            ),
+        )
     }
 
     /// Returns the endpoints of the Java nodes.
