@@ -35,7 +35,7 @@ async fn a_store_of_db4b96c_keeps_its_state_and_sessions() {
 #[tokio::test]
 async fn the_stores_of_1029f77a_keep_their_state_sessions_and_formats() {
     for format in [2, 3] {
-        let stored = quorate_testkit::testdata(&format!("1029f77a/typed-{format}/."));
+        let stored = quorate_testkit::testdata(format!("1029f77a/typed-{format}/."));
         let dir = tempfile::tempdir().unwrap();
         stdout_of(Command::new("cp").arg("-R").arg(stored).arg(dir.path())).unwrap();
         let builder = Replicated::builder(dir.path()).listen("127.0.0.1:0").timeout(LONG);
