@@ -204,7 +204,7 @@ impl Peers {
     }
 
     /// Subscribes to the id of a Fetch whose response is arriving slowly. The id is sent again each
-    /// time that more has arrived. Pass it to [`quorate_core::Replica::on_fetch_progress`].
+    /// time that more has arrived. Pass it to the replica as `Input::FetchProgress`.
     pub fn fetch_progress(&self) -> watch::Receiver<Option<CorrelationId>> {
         self.shared.progress.subscribe()
     }
