@@ -91,7 +91,7 @@ fn what_a_replica_was_told_is_a_script_of_the_core_in_full() {
         ("old-voters", 1),
         ("snapshots", 1),
         ("reads", 1),
-        ("reads", 2),
+        ("transfers", 0),
         ("reads-deposed-leader", 0),
         ("reads-deposed-leader", 1),
         ("reads-deposed-leader", 2),
