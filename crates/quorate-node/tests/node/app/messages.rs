@@ -33,6 +33,7 @@ async fn errors_of_a_start_name_no_property() {
     app::format(dir.path(), "cluster", 1).standalone(&address).unwrap();
     let builder = || Replicated::builder(dir.path());
     let error = builder().start(List::default()).await.unwrap_err();
+    assert!(error.to_string().starts_with(&format!("cannot listen on {address}: ")), "{error}");
     assert_for_programs(error, "free the port, or correct the address");
 
     let alone = builder().configure(|config| {
