@@ -190,6 +190,10 @@ async fn append_until_it_ends(node: &Node, token: &LeaderToken, fail: impl Fn())
     fail();
     let mut pending = Vec::new();
     for i in 1.. {
+        // A node outlives a single failure if it hits a preallocation.
+        if i % 2000 == 0 {
+            fail();
+        }
         pending.push(node.handle().append(token, vec![value(i)]));
         tokio::time::sleep(Duration::from_micros(200)).await;
         // The last ones find a node that has stopped.
