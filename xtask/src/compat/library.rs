@@ -232,7 +232,7 @@ impl Run {
         let (session, last) = (load.session, load.replies.last().cloned());
         drop(load);
         if let Some((session, lost)) = session.zip(lost_session) {
-            let retried = self.ask(2, &format!("WRITE {session} {count} -"))?;
+            let retried = self.ask(2, &format!("WRITE {session} {count}"))?;
             ensure!(
                 retried == state && Some(&state) == last.as_ref(),
                 "{retried}, {state}, {last:?}"
