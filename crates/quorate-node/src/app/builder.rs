@@ -357,7 +357,9 @@ impl<A: App> Builder<A> {
         let mut builder = Node::builder(directory, config).connector(self.connector.clone());
         builder.spare_id = spare_id;
         // With a pool, the list names only the first voters.
-        if let Some(membership) = self.membership.as_ref().filter(|_| self.pool.is_none()) {
+        if self.pool.is_none()
+            && let Some(membership) = &self.membership
+        {
             builder.listed_voters = Some(membership.ids());
         }
         builder.limits.scales_snapshot_interval = is_scaled;

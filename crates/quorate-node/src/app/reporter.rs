@@ -50,9 +50,13 @@ impl<R: Send + 'static> Sender<R> {
                 }
                 _ => self.reports.on_report(clock.now(), &request).ok(),
             };
-            let has_reached_leader = response.as_deref().map(on_response).is_some();
-            if let Some(leader) = leader.filter(|leader| *leader != self.id && has_reached_leader) {
-                self.fetch_versions(leader, &mut client).await;
+            if let Some(response) = response {
+                on_response(&response);
+                if let Some(leader) = leader
+                    && leader != self.id
+                {
+                    self.fetch_versions(leader, &mut client).await;
+                }
             }
             if !self.reports.has_waiting_deadline() {
                 waits_since = clock.now();

@@ -218,7 +218,10 @@ impl<A: App> AppClients<A> {
         }
         for index in 0..SESSIONS {
             let Session { id, sequence, command, is_waiting } = self.sessions[index].clone();
-            let Some((command, encoded)) = command.filter(|_| !is_waiting) else { continue };
+            if is_waiting {
+                continue;
+            }
+            let Some((command, encoded)) = command else { continue };
             let proposal = match id {
                 Some(id) => {
                     let decoded = A::Command::decode(&encoded).expect("the command is valid");

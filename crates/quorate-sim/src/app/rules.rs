@@ -1,4 +1,4 @@
-//! What a user has told the simulator about an application: its invariants, and its kinds of commands.
+//! An application's user-defined invariants, and the counts of its commands by kind.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
