@@ -7,7 +7,7 @@ use quorate_core::message::ErrorCode;
 use quorate_rpc::extension::{ExtensionRequest, ExtensionResponse, is_supported};
 use quorate_wire::message::{
     ApiKey, DEMOTED_CONFIG, DescribeBrokersResponse, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResource, IncrementalAlterableConfig, PartitionCount,
+    IncrementalAlterConfigsResource, IncrementalAlterableConfig, KeptLeaderships, PartitionCount,
 };
 use tokio::time::{Instant, sleep};
 
@@ -44,8 +44,9 @@ pub struct Demotion {
     pub leaderships_before: i32,
     /// The number that it still leads, because no other in-sync replica can.
     pub leaderships: i32,
-    /// The partitions that would be offline or below their minimum ISR if the broker stopped.
-    /// Controllers up to 0.1.2 do not report them. The names are untrusted text.
+    /// Those of them that it keeps because their successors would not work.
+    pub kept: Vec<KeptLeaderships>,
+    /// The partitions that would take no writes if the broker stopped. The names are untrusted text.
     pub critical: Option<PartitionCount>,
     /// One line for each voter that may ignore the demotion as the leader.
     pub warnings: Vec<String>,
@@ -239,6 +240,7 @@ impl Admin {
                     changed: !was_demoted,
                     leaderships_before,
                     leaderships: broker.leaderships,
+                    kept: broker.kept,
                     critical: broker.critical,
                     warnings: Vec::new(),
                 }),

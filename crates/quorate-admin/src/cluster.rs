@@ -31,6 +31,8 @@ pub struct ClusterReport {
     pub(crate) silence: Option<Finding>,
     /// The reason why neither the brokers nor the partitions were checked.
     omission: Option<String>,
+    /// The number of partitions whose minimum ISR only the brokers' files can have.
+    unknown_min_isr: i32,
     /// Whether a node should know the partitions, but does not yet.
     pub(crate) is_pending: bool,
     /// Whether this is the report of a controller that gets no heartbeats.
@@ -41,7 +43,7 @@ pub struct ClusterReport {
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct ClusterCounts {
-    /// The number of registered brokers.
+    /// The number of registered brokers that were checked.
     pub brokers: i32,
     /// The number of partitions.
     pub partitions: i32,
@@ -180,6 +182,22 @@ impl ClusterReport {
         self.add_findings(&health, brokers.try_into().unwrap_or(i32::MAX));
     }
 
+    /// Returns whether the minimum ISR of some partitions is only in the brokers' files.
+    pub fn lacks_min_isr(&self) -> bool {
+        self.unknown_min_isr > 0
+    }
+
+    /// Replaces all that depends on the minimum ISR by a count that knows the brokers' files.
+    pub fn replace_min_isr(&mut self, health: &ClusterHealth) {
+        let depends = |finding: &Finding| {
+            matches!(finding.kind, FindingKind::UnderMinIsr | FindingKind::SingleCopy)
+        };
+        self.findings.retain(|finding| !depends(finding));
+        self.findings.extend(health::findings(health).into_iter().filter(depends));
+        self.findings = sorted(std::mem::take(&mut self.findings));
+        self.unknown_min_isr = health.unknown_min_isr;
+    }
+
     /// Notes the reason why the metadata could not be read either.
     pub fn add_metadata_failure(&mut self, reason: &str) {
         self.omission = Some(format!("{UNSUPPORTED}, and the metadata cannot be read: {reason}"));
@@ -189,7 +207,15 @@ impl ClusterReport {
         let omission = self.omission.as_ref().map(|reason| {
             printable(&format!("the brokers and partitions were not checked: {reason}"))
         });
-        self.notes.iter().cloned().chain(omission).collect()
+        let min_isr = (self.unknown_min_isr > 0).then(|| {
+            format!(
+                "the minimum ISR was not checked where only the brokers' files can have it \
+                 (partitions: {}); pass --bootstrap-server, or set min.insync.replicas on the \
+                 topics or as a cluster default",
+                self.unknown_min_isr
+            )
+        });
+        self.notes.iter().cloned().chain(min_isr).chain(omission).collect()
     }
 
     fn add_view(
@@ -211,7 +237,15 @@ impl ClusterReport {
                          dropping out were not checked: {UNSUPPORTED}"
                     ));
                 }
-                self.add_findings(&health, view.broker_count);
+                let unknown = brokers::unknown(&view);
+                if !unknown.is_empty() {
+                    self.notes.push(format!(
+                        "{} not checked, for lack of a current heartbeat since the leader changed",
+                        health::are(&unknown)
+                    ));
+                }
+                let unchecked = i32::try_from(unknown.len()).unwrap_or(i32::MAX);
+                self.add_findings(&health, view.broker_count.saturating_sub(unchecked).max(0));
                 self.add_remarks(&health, view.brokers.iter().any(|broker| !broker.is_fenced));
             }
             None => self.note_unsupported(),
@@ -238,13 +272,7 @@ impl ClusterReport {
     fn add_remarks(&mut self, health: &ClusterHealth, has_active_broker: bool) {
         let facts = health::facts(health, has_active_broker);
         self.information.extend(facts.iter().map(|fact| printable(fact)));
-        if health.unknown_min_isr > 0 {
-            self.notes.push(format!(
-                "the minimum ISR was not checked where only the brokers' files can have it \
-                 (partitions: {}); set min.insync.replicas on the topics, or as a cluster default",
-                health.unknown_min_isr
-            ));
-        }
+        self.unknown_min_isr = health.unknown_min_isr;
     }
 }
 

@@ -116,6 +116,10 @@ impl Admin {
         notes.sort();
         let mut cluster = self.examine_cluster(&survey, leader.as_ref()).await;
         let of_quorum = survey.root_causes(leader.as_ref());
+        // A fault comes first, and can be the reason why a node does not vote.
+        if let Some(leader) = leader.as_ref().filter(|_| of_quorum.is_empty()) {
+            cluster.findings.extend(survey.unused_controller(leader));
+        }
         if of_quorum.iter().any(|cause| cause.kind == FindingKind::TwoHistories) {
             cluster = cluster.of_one_side(leader.as_ref());
         }

@@ -104,12 +104,12 @@ pub async fn reach_any(connector: &Connector, endpoints: &[Endpoint]) -> Result<
     failure.map_or(Ok(()), Err)
 }
 
-/// Asks all these brokers at once for their `min.insync.replicas`. It needs DESCRIBE_CONFIGS on the
-/// cluster. A broker that has a dynamic value returns `None`, because that hides the one in its file.
+/// Asks all these brokers at once for the `min.insync.replicas` in their files, even if a dynamic
+/// config overrides it. It needs DESCRIBE_CONFIGS on the cluster, and also works for a controller.
 pub async fn static_min_isrs(
     connector: &Connector,
     brokers: &[(i32, Endpoint)],
-) -> Vec<(i32, Result<Option<usize>>)> {
+) -> Vec<(i32, Result<usize>)> {
     let mut results = Vec::new();
     for chunk in brokers.chunks(crate::survey::MAX_NODES) {
         let mut requests = JoinSet::new();
@@ -123,7 +123,7 @@ pub async fn static_min_isrs(
     results
 }
 
-async fn static_min_isr(connector: &Connector, id: i32, at: &Endpoint) -> Result<Option<usize>> {
+async fn static_min_isr(connector: &Connector, id: i32, at: &Endpoint) -> Result<usize> {
     const KEY: &str = "min.insync.replicas";
     const BROKER_RESOURCE: i8 = 4;
     /// The sources `STATIC_BROKER_CONFIG` and `DEFAULT_CONFIG`.
@@ -134,17 +134,18 @@ async fn static_min_isr(connector: &Connector, id: i32, at: &Endpoint) -> Result
         configuration_keys: Some(vec![KEY.to_owned()]),
         ..Default::default()
     }];
-    let request = DescribeConfigsRequest { resources, ..Default::default() };
+    let request =
+        DescribeConfigsRequest { resources, include_synonyms: true, ..Default::default() };
     let response = send_with(connector, at, &request, TIMEOUT / 6).await?;
     let missing = || ErrorKind::Protocol.error(format!("{at} has not reported {KEY}"));
     let result = response.results.first().ok_or_else(missing)?;
     check(at, result.error_code)?;
     let config = result.configs.iter().find(|config| config.name == KEY).ok_or_else(missing)?;
-    if !STATIC_SOURCES.contains(&config.config_source) {
-        return Ok(None);
-    }
-    let value = config.value.as_deref().and_then(|text| text.trim().parse().ok());
-    value.map(Some).ok_or_else(missing)
+    let synonyms = config.synonyms.iter().map(|synonym| (synonym.source, &synonym.value));
+    let mut values = [(config.config_source, &config.value)].into_iter().chain(synonyms);
+    let (_, value) =
+        values.find(|(source, _)| STATIC_SOURCES.contains(source)).ok_or_else(missing)?;
+    value.as_deref().and_then(|text| text.trim().parse().ok()).ok_or_else(missing)
 }
 
 /// Connects to a broker at the first of its addresses that leads to this cluster.

@@ -26,6 +26,8 @@ use quorate_core::{Instant, Offset, RateLimit};
 use quorate_driver::service::Ticket;
 use quorate_maintenance::condition::{Condition, Permission};
 use quorate_maintenance::flags::DRAINING;
+use quorate_maintenance::leaders::LogRecords;
+use quorate_maintenance::links::Failures;
 use quorate_metadata::{BROKER_RESOURCE, Broker, Metadata};
 use quorate_wire::metadata::{BrokerRegistrationChangeRecord, MetadataRecord};
 use tracing::{error, info};
@@ -52,8 +54,15 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The shortest time between two rankings of the brokers. Each visits all that run.
 const RANKING_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Returns the condition of each of the [`Brokers::candidates`]. A higher layer decides them.
-pub(crate) type Ranking<'a> = &'a dyn Fn(&Turn<'_, '_>, &Brokers) -> Vec<(i32, Condition)>;
+/// Returns what elections know beyond the metadata. A higher layer decides it.
+pub(crate) type Ranking<'a> = &'a dyn Fn(&Turn<'_, '_>, &Brokers) -> Ranks;
+
+pub(crate) struct Ranks {
+    /// The active brokers. An inactive one is no candidate anyway, and must not be passed over once
+    /// it returns.
+    pub(crate) conditions: Vec<(i32, Condition)>,
+    pub(crate) broken_links: Failures,
+}
 
 /// The soft state of brokers and their partitions.
 pub(crate) struct Brokers {
@@ -116,6 +125,12 @@ impl Brokers {
             paused_until: Instant::default(),
             rejections: RateLimit::default(),
         };
+        if turn.config.ranks_candidates {
+            // A request can come before the first ranking.
+            let active = turn.latest().brokers().filter(|broker| broker.is_active());
+            brokers.removals.conditions =
+                active.map(|broker| (broker.id(), Condition::Unknown)).collect();
+        }
         brokers.inherit_waits(turn);
         brokers.inherit_stalls(turn);
         brokers
@@ -123,7 +138,12 @@ impl Brokers {
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let work = self.rotation.iter().filter_map(|&work| self.due(work));
-        work.chain([self.sessions.deadline()]).chain(self.detector.deadline()).min()
+        // A demoted leader may be waiting for its successor's condition to improve.
+        let Removals { demoted, conditions, broken_links, .. } = &self.removals;
+        let has_doubts = !conditions.is_empty() || !broken_links.is_empty();
+        let awaits_ranking = has_doubts && !demoted.is_empty();
+        let ranking = awaits_ranking.then_some(self.next_ranking);
+        work.chain([self.sessions.deadline()]).chain(self.detector.deadline()).chain(ranking).min()
     }
 
     /// Whether the log holds only a part of a pass over partitions. A Java leader would not resume
@@ -218,8 +238,9 @@ impl Brokers {
     pub(crate) fn append(
         &mut self,
         turn: &mut Turn<'_, '_>,
-        records: Vec<MetadataRecord>,
+        records: impl Into<LogRecords>,
     ) -> Result<(), ApiError> {
+        let records = records.into();
         self.replaced.observe(turn.latest(), &records);
         if let Some(ticket) = turn.append(records)? {
             self.offsets.on_append(ticket);
@@ -231,8 +252,9 @@ impl Brokers {
     pub(crate) fn append_atomic(
         &mut self,
         turn: &mut Turn<'_, '_>,
-        records: Vec<MetadataRecord>,
+        records: impl Into<LogRecords>,
     ) -> Result<(), ApiError> {
+        let records = records.into();
         self.replaced.observe(turn.latest(), &records);
         if let Some(ticket) = turn.append_atomic(records)? {
             self.offsets.on_append(ticket);
@@ -260,36 +282,37 @@ impl Brokers {
         }
     }
 
-    /// Returns the brokers that elections rank. An inactive broker is no candidate anyway, and must
-    /// not be passed over once it returns.
-    pub(crate) fn candidates<'a>(&self, latest: &'a Metadata) -> impl Iterator<Item = &'a Broker> {
-        let heard = self.impairments.progress.keys().filter_map(|id| latest.broker(*id));
-        heard.filter(|broker| self.is_active(broker))
-    }
-
-    /// Notes the brokers that elections pass over.
+    /// Notes the conditions by which elections order their candidates.
     fn update_ranking(&mut self, turn: &Turn<'_, '_>, ranking: Ranking<'_>) {
         if turn.now() < self.next_ranking || !turn.config.ranks_candidates {
             return;
         }
         self.next_ranking = turn.now() + RANKING_INTERVAL;
-        let mut passed_over = BTreeSet::new();
-        for (broker, condition) in ranking(turn, self) {
-            if condition.permits(Permission::Lead) {
-                continue;
-            }
-            passed_over.insert(broker);
-            if !self.removals.passed_over.contains(&broker) {
+        let mut conditions = BTreeMap::new();
+        let ranks = ranking(turn, self);
+        let mut has_new_successor = ranks.broken_links != self.removals.broken_links;
+        self.removals.broken_links = ranks.broken_links;
+        for (broker, condition) in ranks.conditions {
+            let before = self.removals.standing(broker).condition;
+            if before.permits(Permission::Lead) && !condition.permits(Permission::Lead) {
                 info!(broker, condition = condition.name(), "elections pass over a broker");
             }
+            let gains = |permission| !before.permits(permission) && condition.permits(permission);
+            has_new_successor |= gains(Permission::TakeOver) || gains(Permission::Stay);
+            if condition != Condition::Fit {
+                conditions.insert(broker, condition);
+            }
         }
-        self.removals.passed_over = passed_over;
+        self.removals.conditions = conditions;
+        if has_new_successor {
+            self.removals.repeat_demotions(turn.latest());
+        }
     }
 
     fn end_session(&mut self, broker: i32) {
         self.sessions.end(broker);
         self.impairments.progress.remove(&broker);
-        self.removals.passed_over.remove(&broker);
+        self.removals.conditions.remove(&broker);
         self.detector.on_session_ended(broker);
     }
 

@@ -26,16 +26,23 @@ use crate::settings::resource::Source;
 use crate::settings::schema::{Definition, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION};
 use crate::settings::values::parse_int;
 use crate::turn::Turn;
+use quorate_maintenance::min_isr::{self, Files, MinIsrs};
 use quorate_metadata::values::parse_bool;
 
 /// The effective `min.insync.replicas` of a topic. It can exceed the replication factor.
 pub(crate) fn min_insync_replicas(turn: &Turn<'_, '_>, topic: &str) -> usize {
-    parse_min_insync_replicas(&effective(turn, topic, &MIN_INSYNC_REPLICAS))
+    min_isr::parse(&effective(turn, topic, &MIN_INSYNC_REPLICAS))
 }
 
-/// A Java controller does not validate broker-level values, so the log can hold any text.
-pub(crate) fn parse_min_insync_replicas(text: &str) -> usize {
-    parse_int(text).and_then(|value| usize::try_from(value).ok()).unwrap_or(1).max(1)
+/// The minimum ISRs for findings and plans, which are those of the partitions' leaders. Elections
+/// follow Kafka's controller instead, and use [`min_insync_replicas`].
+pub(crate) fn min_isrs<'a>(turn: &'a Turn<'_, '_>) -> MinIsrs<'a> {
+    MinIsrs::new(turn.latest(), files(turn))
+}
+
+/// All that a controller knows about the minimum ISR in the brokers' files.
+pub(crate) fn files(turn: &Turn<'_, '_>) -> Files {
+    Files { brokers: None, controller: Some(min_insync_replicas(turn, "")) }
 }
 
 /// The effective `unclean.leader.election.enable` of a topic.

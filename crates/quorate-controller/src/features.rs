@@ -11,6 +11,9 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use quorate_driver::service::{CallError, CallId, Features, ServiceRequest};
+use quorate_maintenance::min_isr;
+use quorate_maintenance::plans::config_record;
+use quorate_metadata::Metadata;
 use quorate_metadata::features::{
     ELIGIBLE_LEADER_REPLICAS, KRAFT_VERSION, METADATA_VERSION, supported_range, supported_ranges,
 };
@@ -20,6 +23,7 @@ use quorate_wire::message::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use quorate_wire::metadata::{ConfigRecord, FeatureLevelRecord, MetadataRecord};
+use tracing::warn;
 
 use self::validation::{UPGRADE, failure, validate};
 use crate::configs;
@@ -27,7 +31,7 @@ use crate::partitions::StaleElrs;
 use crate::settings::ControllerConfig;
 use crate::settings::schema::MIN_INSYNC_REPLICAS;
 use crate::turn::Turn;
-use crate::turn::audit::{Requester, audit};
+use crate::turn::audit::{Requester, audit, log_config};
 use crate::turn::error::{ApiError, code};
 use crate::turn::quorum::decode_response;
 use crate::turn::request::Responder;
@@ -168,7 +172,8 @@ fn write(
     updates.sort_by_key(|update| update.feature != METADATA_VERSION);
     let elr = updates.iter().find(|update| update.feature == ELIGIBLE_LEADER_REPLICAS);
     let enables_elr = elr.map(|update| update.max_version_level > 0);
-    let mut records = if enables_elr == Some(true) { uniform_min_isr(turn) } else { Vec::new() };
+    let min_isrs = if enables_elr == Some(true) { uniform_min_isr(turn) } else { Vec::new() };
+    let mut records = Vec::from_iter(min_isrs.iter().cloned().map(MetadataRecord::Config));
     let stale = match enables_elr == Some(!turn.latest().elr_enabled()) {
         true => StaleElrs::of_feature_switch(turn.latest()),
         false => StaleElrs::default(),
@@ -184,7 +189,11 @@ fn write(
     if request.validate_only {
         turn.check_atomic(&records)?;
     } else {
+        let before = turn.latest().clone();
         turn.append_atomic_after(stale.partitions, records)?;
+        for record in &min_isrs {
+            log_min_isr(turn, &before, record);
+        }
         for FeatureUpdateKey { feature, max_version_level: to, .. } in updates {
             audit!(turn, feature, to, "setting a feature level");
         }
@@ -203,21 +212,32 @@ fn write(
 
 /// Returns the records that give all nodes the same default `min.insync.replicas`. The ELR is
 /// correct only if the controller knows the value that each partition leader uses (KIP-966).
-fn uniform_min_isr(turn: &Turn<'_, '_>) -> Vec<MetadataRecord> {
+fn uniform_min_isr(turn: &Turn<'_, '_>) -> Vec<ConfigRecord> {
     let (latest, name) = (turn.latest(), MIN_INSYNC_REPLICAS.name);
     let is_set = |resource: &str| latest.config(BROKER_RESOURCE, resource, name).is_some();
-    let record = |resource: &str, value| {
-        MetadataRecord::Config(ConfigRecord {
-            resource_type: BROKER_RESOURCE,
-            resource_name: resource.to_owned(),
-            name: name.to_owned(),
-            value,
-            ..Default::default()
-        })
-    };
+    let record = |resource: &str, value| config_record(BROKER_RESOURCE, resource, name, value);
     let value = configs::static_min_insync_replicas(turn.config).to_string();
     let default = (!is_set("")).then(|| record("", Some(value)));
     let brokers =
         latest.config_resources(BROKER_RESOURCE).filter(|id| !id.is_empty() && is_set(id));
     default.into_iter().chain(brokers.map(|id| record(id, None))).collect()
+}
+
+/// No client has requested this change, and it can lower the minimum of most topics.
+fn log_min_isr(turn: &Turn<'_, '_>, before: &Metadata, record: &ConfigRecord) {
+    let ConfigRecord { resource_name: broker, name, value, .. } = record;
+    log_config(turn, BROKER_RESOURCE, broker, name, value.as_deref());
+    match value {
+        Some(value) => warn!(
+            value,
+            "eligible leader replicas make this controller's min.insync.replicas the cluster \
+             default, which overrides the brokers' files; raise it if they have a higher value"
+        ),
+        None => warn!(
+            broker = ?broker,
+            previous = before.config(BROKER_RESOURCE, broker, name).map(min_isr::parse),
+            "eligible leader replicas remove a broker's own min.insync.replicas; the cluster \
+             default applies now"
+        ),
+    }
 }

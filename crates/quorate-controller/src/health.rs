@@ -4,9 +4,11 @@
 pub(crate) mod census;
 mod elections;
 mod findings;
+pub(crate) mod forecast;
 mod in_log;
 mod incidents;
 mod judge;
+pub(crate) mod links;
 mod outages;
 mod shutdowns;
 
@@ -16,14 +18,17 @@ use quorate_metadata::{Metadata, PartitionId};
 use quorate_wire::message::{ClusterHealth, DescribedRejection as Rejection, PartitionCount};
 
 use self::census::Census;
+use self::forecast::Forecast;
 pub use self::in_log::describe_metadata;
 use self::incidents::Incidents;
 pub(crate) use self::judge::Judge;
-use crate::brokers::Brokers;
+use self::links::BrokenLinks;
+use crate::brokers::{Brokers, Ranks};
 use crate::turn::Turn;
 use crate::turn::bounds::shorten;
 use crate::turn::rejections::{RETRY, Rejections};
 use quorate_maintenance::condition::Condition;
+use quorate_maintenance::links::{Failures, Link, Links};
 
 pub(crate) const MAX_EXAMPLES: usize = 3;
 const MAX_BROKERS: usize = 1000;
@@ -34,21 +39,46 @@ const RECENT: Duration = Duration::from_secs(300);
 #[derive(Default)]
 pub(crate) struct Health {
     pub(crate) census: Census,
+    pub(crate) forecast: Forecast,
     pub(crate) incidents: Incidents,
+    pub(crate) links: BrokenLinks,
     pub(crate) elections: elections::Elections,
 }
 
 impl Health {
+    /// Forgets the passes and their requests, after a rollback or the load of a snapshot.
+    pub(crate) fn restart_passes(&mut self) {
+        self.census.restart();
+        self.forecast = Forecast::default();
+    }
+
     /// Returns the judge of the active controller.
     pub(crate) fn judge<'a>(&'a self, turn: &'a Turn<'_, '_>, brokers: &'a Brokers) -> Judge<'a> {
         Judge::new(turn.now(), turn.config, turn.latest(), self, Some(brokers))
     }
 
     /// Returns the conditions by which the active controller ranks the candidates of elections.
-    pub(crate) fn rank(&self, turn: &Turn<'_, '_>, brokers: &Brokers) -> Vec<(i32, Condition)> {
+    pub(crate) fn rank(&self, turn: &Turn<'_, '_>, brokers: &Brokers) -> Ranks {
         let judge = self.judge(turn, brokers);
-        let candidates = brokers.candidates(turn.latest());
-        candidates.map(|broker| (broker.id(), judge.condition(broker))).collect()
+        let candidates = turn.latest().brokers().filter(|broker| brokers.is_active(broker));
+        let conditions = candidates.map(|broker| (broker.id(), judge.condition(broker))).collect();
+        let no_links = Links::default();
+        let shown = self.census.counts.as_ref().map_or(&no_links, |counts| &counts.links);
+        Ranks { conditions, broken_links: Failures::new(self.links.iter().collect(), shown) }
+    }
+
+    /// Names the broken links that no finding shows any more.
+    fn describe_untried_links(&self) -> impl Iterator<Item = String> {
+        let counts = self.census.counts.as_ref();
+        let is_shown = move |link: &Link| counts.is_some_and(|counts| counts.links.contains(*link));
+        let untried = self.links.iter().filter(move |link| !is_shown(link)).take(MAX_EXAMPLES);
+        untried.map(|Link { leader, follower }| {
+            format!(
+                "broker {follower} could not follow broker {leader} when that last led. Until it \
+                 has done so again for a while, the two count as one copy for `quorate broker \
+                 can-stop`. See docs/operating/maintenance.md#beside-a-broken-link"
+            )
+        })
     }
 
     /// Describes the faults. Only the active controller sees heartbeats and rejections.
@@ -72,6 +102,7 @@ impl Health {
             ));
         }
         let Some(brokers) = judge.brokers else { return health };
+        health.information.extend(self.describe_untried_links());
         for (id, entry) in rejections.by_node() {
             let age = now.since(entry.last);
             let matters = match entry.rejection.reason.as_str() {

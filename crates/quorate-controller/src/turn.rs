@@ -19,6 +19,7 @@ pub(crate) mod workload;
 use bytes::Bytes;
 use quorate_core::{Instant, Offset};
 use quorate_driver::service::{Context, Ticket};
+use quorate_maintenance::leaders::LogRecords;
 use quorate_metadata::{
     ApplyError, Metadata, MetadataImage, MetadataVersion, RecordEncoder, features,
 };
@@ -115,9 +116,9 @@ impl<'a> Turn<'a, '_> {
     /// nothing has changed.
     pub(crate) fn append_atomic(
         &mut self,
-        records: impl Into<Vec<MetadataRecord>>,
+        records: impl Into<LogRecords>,
     ) -> Result<Option<Ticket>, ApiError> {
-        self.append_atomic_after(Vec::new(), records.into())
+        self.append_atomic_after(Vec::new(), records)
     }
 
     /// Like [`Turn::append_atomic`]. If the batch is valid, `preceding` is appended before it, as
@@ -125,8 +126,9 @@ impl<'a> Turn<'a, '_> {
     pub(crate) fn append_atomic_after(
         &mut self,
         preceding: Vec<MetadataRecord>,
-        records: Vec<MetadataRecord>,
+        records: impl Into<LogRecords>,
     ) -> Result<Option<Ticket>, ApiError> {
+        let records = records.into();
         let batch = self.encode_atomic(&records)?;
         self.append(preceding)?;
         batch.map(|batch| self.write(&records, batch)).transpose()
@@ -151,6 +153,8 @@ impl<'a> Turn<'a, '_> {
         let mut values = Vec::with_capacity(count);
         self.image.stage_with(first, |stager| {
             generate(&mut |record| {
+                let is_change = matches!(record, MetadataRecord::PartitionChange(_));
+                assert!(!is_change, "only `LogRecords` can change a partition");
                 let value = encoder.encode(record, version).map_err(internal_error)?;
                 bytes += value.len() + Context::RECORD_OVERHEAD;
                 if values.len() == MAX_BATCH_RECORDS {
@@ -175,11 +179,11 @@ impl<'a> Turn<'a, '_> {
     /// After an error, either nothing has changed or the controller has resigned.
     pub(crate) fn append(
         &mut self,
-        records: impl Into<Vec<MetadataRecord>>,
+        records: impl Into<LogRecords>,
     ) -> Result<Option<Ticket>, ApiError> {
         let records = records.into();
         let batches = self.encode(&records, usize::MAX)?;
-        let (mut rest, mut last) = (records.as_slice(), None);
+        let (mut rest, mut last) = (&records[..], None);
         for batch in batches {
             let records = rest.split_off(..batch.len()).unwrap_or_default();
             // The operation may be half done, so the soft state can no longer be trusted.

@@ -18,6 +18,11 @@ pub enum Permission {
     /// Keep its place in Kafka's order of candidates. Without this, it leads only if no other
     /// in-sync replica can, and the periodic rebalance passes over it.
     Lead,
+    /// Take a leadership from a leader that could keep it, for a demotion or a plan.
+    TakeOver,
+    /// Stay in a partition while a plan changes its replicas or its leader. Each new leader epoch
+    /// stops the writes until all followers have learned of it.
+    Stay,
     /// Count as a copy of the partitions that have it in their ISR, so that another broker may stop.
     Count,
     /// Be trusted, as a leader, to learn that one of its followers has stopped.
@@ -78,53 +83,60 @@ const YES: bool = true;
 const NO: bool = false;
 
 conditions! {
-    //   Lead Count Learn Receive Blame Accuse List Decide
+    //   Lead TakeOver Stay Count Learn Receive Blame Accuse List Decide
 
     /// It applies the log promptly.
     Fit = "fit", "is fit"
-        [YES, YES,  YES,  YES,    YES,  YES,   YES, YES]
+        [YES, YES,     YES, YES,  YES,  YES,    YES,  YES,   YES, YES]
     /// It has not applied the latest records yet. That is normal for a moment, but it is also how
     /// every stall begins, so no stop may rely on the broker.
     Behind = "behind", "is behind the metadata log"
-        [YES, NO,   NO,   YES,    YES,  YES,   YES, NO]
+        [YES, NO,      YES, NO,   NO,   YES,    YES,  YES,   YES, NO]
     /// It advances, but has been behind for long, like most brokers. Equal load is nobody's fault,
     /// and makes no broker a better leader than another.
     Busy = "busy", "is busy with the metadata log, like most brokers"
-        [YES, NO,   NO,   NO,     NO,   NO,    YES, YES]
+        [YES, YES,     YES, NO,   NO,   NO,     NO,   NO,    YES, YES]
     /// It sends heartbeats, but does not apply the log. It would not learn of a new leadership,
     /// leader or replica.
     Stalled = "stalled", "is stalled"
-        [NO,  NO,   NO,   NO,     YES,  NO,    YES, YES]
+        [NO,  NO,      NO,  NO,   NO,   NO,     YES,  NO,    YES, YES]
+    /// Only a command sees that it does not fetch the log. It is either dead, or stalled and not
+    /// going to be fenced, so nothing may rely on either.
+    Silent = "silent", "has stopped fetching metadata"
+        [NO,  NO,      NO,  NO,   NO,   NO,     NO,   NO,    YES, YES]
     /// It has the only in-sync copy of a partition, although a follower works. They may only be
     /// catching up. But if they cannot reach it, each further partition that it leads stops too.
     Alone = "alone", "leads partitions that its running followers do not keep up with"
-        [NO,  NO,   YES,  NO,     YES,  YES,   YES, YES]
+        [NO,  NO,      YES, NO,   YES,  NO,     YES,  YES,   YES, YES]
     /// It is both alone and behind, and so gets only what both permit.
     AloneBehind = "alone-behind", "is behind the metadata log, and has lost its running followers"
-        [NO,  NO,   NO,   NO,     YES,  YES,   YES, NO]
+        [NO,  NO,      YES, NO,   NO,   NO,     YES,  YES,   YES, NO]
     /// It works at present, but keeps losing its copies. Refusing to count them would block the
     /// very restarts that may cure it.
     Unstable = "unstable", "keeps failing"
-        [NO,  YES,  YES,  NO,     YES,  NO,    YES, YES]
+        [NO,  NO,      YES, YES,  YES,  NO,     YES,  NO,    YES, YES]
+    /// It is both unstable and behind.
+    UnstableBehind = "unstable-behind", "keeps failing, and is behind the metadata log"
+        [NO,  NO,      YES, NO,   NO,   NO,     YES,  NO,    YES, NO]
     /// This controller has had no current heartbeat from it, or has not counted its replicas.
     /// Missing knowledge is neither health nor guilt, so elections are Kafka's.
     Unknown = "unknown", "has sent no current heartbeat to the leader yet"
-        [YES, NO,   NO,   NO,     NO,   NO,    YES, NO]
+        [YES, NO,      NO,  NO,   NO,   NO,     NO,   NO,    YES, NO]
     /// It is fenced, but sends heartbeats.
     Starting = "starting", "is starting"
-        [NO,  NO,   NO,   NO,     NO,   NO,    YES, YES]
+        [NO,  NO,      NO,  NO,   NO,   NO,     NO,   NO,    YES, YES]
     /// It is in a controlled shutdown, or is being fenced.
     Stopping = "stopping", "is stopping"
-        [NO,  NO,   NO,   NO,     NO,   NO,    YES, YES]
+        [NO,  NO,      NO,  NO,   NO,   NO,     NO,   NO,    YES, YES]
     /// It has shut down in an orderly way, and still has time to return.
     Stopped = "stopped", "has shut down"
-        [NO,  NO,   NO,   NO,     NO,   NO,    YES, YES]
+        [NO,  NO,      NO,  NO,   NO,   NO,     NO,   NO,    YES, YES]
     /// It has replicas, and has failed or has long been stopped.
     Down = "down", "is down"
-        [NO,  NO,   NO,   NO,     NO,   NO,    YES, YES]
+        [NO,  NO,      NO,  NO,   NO,   NO,     NO,   NO,    YES, YES]
     /// It is fenced and silent, and has no replicas.
     Retired = "retired", "is retired"
-        [NO,  NO,   NO,   NO,     NO,   NO,    NO,  YES]
+        [NO,  NO,      NO,  NO,   NO,   NO,     NO,   NO,    NO,  YES]
 }
 
 impl Condition {
@@ -199,6 +211,7 @@ mod tests {
         for &condition in Condition::ALL {
             assert_eq!(Condition::from_name(condition.name()), condition);
         }
+        assert_eq!(Condition::Unknown.name(), quorate_wire::message::UNKNOWN_CONDITION);
         assert!(!Condition::from_name("newer").permits(Permission::Count));
     }
 

@@ -7,7 +7,10 @@
 //!
 //! | Question | Module |
 //! |---|---|
-//! | What may a broker in this state be used for? | [`condition`], and [`unfit`] for a command |
+//! | What may a broker in this state be used for? | [`condition`] |
+//! | What is known about the brokers now? | [`outlook`], with [`links`] |
+//! | Which replica leads? | [`leaders`] |
+//! | Which minimum ISR applies? | [`min_isr`] |
 //! | Can these brokers stop now? | [`stopping`] |
 //! | Which copy of an offline partition should lead? | [`electing`] |
 //! | Which partitions should move? | [`planning`] |
@@ -18,11 +21,14 @@
 pub mod condition;
 pub mod electing;
 pub mod flags;
+pub mod leaders;
+pub mod links;
+pub mod min_isr;
+pub mod outlook;
 pub mod planning;
 pub mod plans;
 mod refusal;
 pub mod replicas;
 pub mod stopping;
-pub mod unfit;
 
 pub use refusal::Refusal;

@@ -12,6 +12,7 @@ use quorate_metadata::{BROKER_RESOURCE, Metadata, TOPIC_RESOURCE};
 
 use crate::Refusal;
 use crate::condition::format_registered;
+use crate::min_isr::Files;
 use crate::plans::{Kind, RATE, Selection, THROTTLED, hold, layout};
 
 /// The purpose of a plan.
@@ -43,13 +44,12 @@ impl<'a> Task<'a> {
         if let Task::Drain(ids) = self { ids } else { &[] }
     }
 
-    /// Returns the planner's input without sizes, and warnings. `in_file` is the brokers' static
-    /// `min.insync.replicas`. The `unfit` brokers neither gain nor lose replicas, which the warnings
-    /// do not mention.
+    /// Returns the planner's input without sizes, and warnings. The `unfit` brokers neither gain nor
+    /// lose replicas, which the warnings do not mention.
     fn layout(
         self,
         metadata: &Metadata,
-        in_file: Option<usize>,
+        files: Files,
         unfit: &[i32],
     ) -> Result<(Layout, Vec<String>), Refusal> {
         let mut layout = layout(metadata, self.drained());
@@ -72,7 +72,7 @@ impl<'a> Task<'a> {
             layout.replication_factors = topics.iter().map(|name| (name.clone(), factor)).collect();
         }
 
-        let selection = self.select(metadata, &mut layout, in_file);
+        let selection = self.select(metadata, &mut layout, files);
         check_held(&layout, &selection)?;
         if matches!(self, Task::Drain(_) | Task::Factor(..)) {
             check_minimum(&layout, &selection)?;
@@ -101,7 +101,7 @@ impl<'a> Task<'a> {
             ),
             (
                 unknown,
-                "min.insync.replicas is assumed to be 1; if the brokers' files set more, pass --min-isr, or moves can block writes",
+                "min.insync.replicas is assumed to be 1; if the brokers' files set more, pass --min-isr or --bootstrap-server, or moves can block writes",
             ),
             (
                 held.map(|it| it.id.to_string()).collect(),
@@ -124,13 +124,13 @@ impl<'a> Task<'a> {
         Ok((layout, warnings.collect()))
     }
 
-    fn select(self, metadata: &Metadata, layout: &mut Layout, in_file: Option<usize>) -> Selection {
+    fn select(self, metadata: &Metadata, layout: &mut Layout, files: Files) -> Selection {
         match self {
-            Task::Rebalance | Task::Repair => Selection::new(metadata, layout, in_file, |_| true),
-            Task::Drain(brokers) => Selection::for_drain(metadata, layout, brokers, in_file),
+            Task::Rebalance | Task::Repair => Selection::new(metadata, layout, files, |_| true),
+            Task::Drain(brokers) => Selection::for_drain(metadata, layout, brokers, files),
             Task::Factor(..) => {
                 let factors = layout.replication_factors.clone();
-                Selection::new(metadata, layout, in_file, |partition| {
+                Selection::new(metadata, layout, files, |partition| {
                     factors
                         .get(&*partition.topic)
                         .is_some_and(|new| *new != partition.replicas.len())

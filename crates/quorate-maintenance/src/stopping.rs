@@ -1,27 +1,39 @@
 //! The partitions, and the quorum, that would stop taking writes without some brokers.
 
 pub mod decision;
+mod effect;
 
-use quorate_metadata::{Metadata, NO_LEADER};
+use std::collections::BTreeSet;
+
+use quorate_metadata::{Metadata, Partition};
 use serde::Serialize;
 
-use crate::plans::min_isr;
-use crate::replicas::is_replica_lost;
+use self::effect::{Effect, Stop};
+use crate::links::Link;
+use crate::min_isr::{Files, MinIsrs};
+use crate::outlook::{Hindrance, Outlook};
 
 const MAX_LISTED: usize = 10_000;
 
-/// The partitions that would be offline or below their minimum ISR.
+/// The partitions that would stop taking writes. A partition can be in several lists.
 #[derive(Debug, Default)]
 pub struct Impact {
-    /// Those that would fare better with all their other replicas in sync.
+    /// Those that would fare better if all their other replicas were in sync, and worked.
     pub blocking: Partitions,
-    /// Those that have too few replicas in working directories of other registered brokers. A
-    /// partition can be in both lists.
+    /// Those that have too few replicas on other brokers, by their replication factor.
     pub unavoidable: Partitions,
+    /// Those that would fare better without the loss of a copy, with its directory or its broker.
+    pub lost: Partitions,
+    /// The brokers of those copies.
+    pub lost_on: BTreeSet<i32>,
     /// The number of partitions that would stay writable with one copy, but usually keep more.
     pub single_copies: u64,
     /// Like `single_copies`, where the other replicas are lost, so that waiting does not help.
     pub lasting_single_copies: u64,
+    /// The brokers of those replicas.
+    pub single_copies_lost_on: BTreeSet<i32>,
+    /// The links because of which a blocking partition is one.
+    pub broken_links: BTreeSet<Link>,
     /// Those that are already offline or have too few working in-sync replicas, and to which the
     /// brokers' replicas could return. They do not prevent a stop, because a restart may be their cure.
     pub prolonged: Partitions,
@@ -55,6 +67,9 @@ pub struct Affected {
     /// Its leader, if that would not learn of the stop, and so would keep waiting for the broker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stalled_leader: Option<i32>,
+    /// The reason why its remaining replicas would not take writes, if they seem to be enough.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
 }
 
 /// The loss of the quorum's majority, where brokers are also voters.
@@ -91,97 +106,84 @@ impl QuorumLoss {
     }
 }
 
-impl Impact {
-    /// Examines the partitions that have one of `stopping` in their ISR. The `silent` brokers count
-    /// as down, and `in_file` is the brokers' static `min.insync.replicas`.
-    pub fn of(
-        metadata: &Metadata,
-        stopping: &[i32],
-        silent: &[i32],
-        in_file: Option<usize>,
-    ) -> Impact {
-        Impact::beside_stalled(metadata, stopping, silent, &[], &[], in_file)
-    }
+/// Returns the active brokers without any one of which a partition would take no writes.
+pub fn needed_brokers(
+    metadata: &Metadata,
+    outlook: &Outlook,
+    minimums: &MinIsrs<'_>,
+    partition: Partition<'_>,
+) -> impl Iterator<Item = i32> {
+    let min_isr = minimums.of(partition).or_guess(partition.replicas().len());
+    partition.replicas().iter().copied().filter(move |&id| {
+        let stop = Stop { metadata, outlook, stopping: &[id] };
+        outlook.condition(id).is_some()
+            && stop.effect(partition, min_isr).is_some_and(|effect| effect.stops_writes())
+    })
+}
 
-    /// Like [`Impact::of`]. The `stalled` brokers run, but do not keep up with the metadata log.
-    /// The `unfit` ones must take over no partition, and so count only where they lead already.
-    pub fn beside_stalled(
-        metadata: &Metadata,
-        stopping: &[i32],
-        silent: &[i32],
-        stalled: &[i32],
-        unfit: &[i32],
-        in_file: Option<usize>,
-    ) -> Impact {
+impl Impact {
+    /// Examines all partitions for a stop of these brokers.
+    pub fn of(metadata: &Metadata, outlook: &Outlook, stopping: &[i32], files: Files) -> Impact {
+        let stop = Stop { metadata, outlook, stopping };
+        let minimums = MinIsrs::new(metadata, files);
         let mut impact = Impact::default();
-        let stays = |id: &i32| {
-            !stopping.contains(id)
-                && !silent.contains(id)
-                && !stalled.contains(id)
-                && metadata.broker(*id).is_some_and(|it| it.is_active())
-        };
-        let is_running_and_stops = |id: &i32| {
-            stopping.contains(id) && metadata.broker(*id).is_some_and(|broker| broker.is_active())
-        };
         for partition in metadata.partitions(None) {
-            let (id, replicas, isr) = (partition.id(), partition.replicas(), partition.isr());
-            let leader = partition.leader();
-            // Such a leader keeps its old ISR, so no number of other copies lets a write succeed.
-            let is_stuck = stalled.contains(&leader) && !stopping.contains(&leader);
-            let is_in_sync = isr.iter().any(|id| stopping.contains(id));
-            // That old ISR can also have a replica that has since been fenced, and has returned.
-            let may_be_awaited = is_stuck && replicas.iter().any(is_running_and_stops);
-            let is_affected = leader != NO_LEADER && (is_in_sync || may_be_awaited);
-            let has_copy =
-                |id: &i32| stopping.contains(id) && !is_replica_lost(metadata, partition, *id);
-            if !is_affected && !replicas.iter().any(has_copy) {
+            if !partition.replicas().iter().any(|id| stopping.contains(id)) {
                 continue;
             }
-            let topic = metadata.topic(id.topic).map_or("", |it| it.name());
-            // The guess protects the usual setting, and lets one broker of a healthy cluster stop.
-            let in_file = || {
-                impact.has_assumed |= is_affected && in_file.is_none();
-                in_file.unwrap_or(if replicas.len() > 2 { 2 } else { 1 })
-            };
-            let min_isr = min_isr(metadata, topic, replicas, in_file).min(replicas.len());
-            let counts = |id: &i32| stays(id) && (*id == leader || !unfit.contains(id));
-            let remaining: Vec<_> = isr.iter().copied().filter(counts).collect();
-            let others = replicas.iter().filter(|id| !stopping.contains(id));
-            // A reassignment can take hours, and the partition has no fewer copies meanwhile.
-            let usual = others.clone().filter(|id| !partition.adding_replicas().contains(id));
-            let can_return = |id: &&i32| !is_replica_lost(metadata, partition, **id);
-            let others = others.filter(can_return).count();
-            let add = |list: &mut Partitions| {
-                list.count += 1;
-                list.partitions.extend((list.partitions.len() < MAX_LISTED).then(|| Affected {
-                    topic: topic.to_owned(),
-                    partition: id.index,
-                    replicas: replicas.to_vec(),
-                    remaining_isr: remaining.clone(),
-                    min_isr,
-                    stalled_leader: is_stuck.then_some(leader),
-                }));
-            };
-            if !is_affected {
-                // A stalled leader can still take writes, but only until it fails or is fenced.
-                let working = isr.iter().filter(|id| stays(id)).count();
-                if leader == NO_LEADER || working < min_isr {
-                    add(&mut impact.prolonged);
+            let minimum = minimums.of(partition);
+            let min_isr = minimum.or_guess(partition.replicas().len());
+            match stop.effect(partition, min_isr) {
+                Some(effect) => {
+                    impact.has_assumed |= !minimum.is_known();
+                    impact.add(&stop, partition, min_isr, &effect);
                 }
-                continue;
-            }
-            if is_in_sync && others < min_isr {
-                add(&mut impact.unavoidable);
-            }
-            if is_stuck || remaining.len() < min_isr.min(others) {
-                add(&mut impact.blocking);
-            } else if remaining.len() == 1 && min_isr <= 1 && usual.clone().count() > 1 {
-                match usual.filter(can_return).count() > 1 {
-                    true => impact.single_copies += 1,
-                    false => impact.lasting_single_copies += 1,
+                None if stop.prolongs_outage(partition, min_isr) => {
+                    impact.prolonged.add(|| stop.describe(partition, min_isr, None));
                 }
+                None => {}
             }
         }
         impact
+    }
+
+    fn add(&mut self, stop: &Stop<'_>, partition: Partition<'_>, min_isr: usize, effect: &Effect) {
+        let describe = || stop.describe(partition, min_isr, Some(effect));
+        if effect.is_unavoidable {
+            self.unavoidable.add(describe);
+        }
+        if effect.lacks_lost_copy {
+            self.lost.add(describe);
+            self.lost_on.extend(stop.lost_copies(partition));
+        }
+        if effect.is_blocking {
+            self.blocking.add(describe);
+            if let Some(Hindrance::Link(link)) = effect.hindrance {
+                self.broken_links.insert(link);
+            }
+            return;
+        }
+        if min_isr > 1 || effect.copies != 1 {
+            return;
+        }
+        // A reassignment can take hours, and the partition has no fewer copies meanwhile.
+        let is_usual = |id: &i32| !partition.adding_replicas().contains(id);
+        let usual = stop.others(partition).filter(is_usual).count();
+        let lost = Vec::from_iter(stop.lost_copies(partition).filter(is_usual));
+        if usual - lost.len() > 1 {
+            self.single_copies += 1;
+        } else if usual > 1 {
+            self.lasting_single_copies += 1;
+            self.single_copies_lost_on.extend(lost);
+        }
+    }
+}
+
+impl Partitions {
+    fn add(&mut self, describe: impl FnOnce() -> Affected) {
+        self.count += 1;
+        if self.partitions.len() < MAX_LISTED {
+            self.partitions.push(describe());
+        }
     }
 }

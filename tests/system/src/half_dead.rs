@@ -2,10 +2,11 @@
 //!
 //! `table` checks that every fault that clients or ISRs show is reported. `failover` checks that
 //! the controller fences a stalled broker, and no healthy one. `stops` stops a
-//! broker while another one is stalled, or will be busy. `pairs` draws two overlapping faults from
-//! the table, and judges what `doctor` and `can-stop` say.
+//! broker while another one is stalled, or will be busy. `knowledge` checks that decisions use what
+//! `doctor` has found. `pairs` draws two overlapping faults from the table, and judges what `doctor` and `can-stop` say.
 
 mod failover;
+mod knowledge;
 mod pairs;
 mod site;
 mod stops;
@@ -30,6 +31,9 @@ pub(crate) const CASES: &[Confined] = &[
     ("failover", failover::under_quorate),
     ("no-failover", failover::under_java),
     ("stalled-copy", stops::beside_a_stalled_broker),
+    ("broken-link", knowledge::broken_link),
+    ("stalled-drain", knowledge::stalled_drain),
+    ("failed-disk", knowledge::failed_disk),
     ("busy-broker", stops::busy_under_quorate),
     ("busy-broker-java", stops::busy_under_java),
     ("no-false-alarm", failover::no_false_alarm),

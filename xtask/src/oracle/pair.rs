@@ -19,6 +19,7 @@ use super::{OLDEST, View, padding};
 const PROPERTIES: &str = "controller.quorum.append.linger.ms=0
 controller.quorum.election.timeout.ms=200
 broker.session.timeout.ms=86400000
+replica.lag.time.max.ms=86400000
 auto.leader.rebalance.enable=false
 unclean.leader.election.interval.ms=86400000
 delegation.token.expiry.check.interval.ms=86400000

@@ -1,7 +1,7 @@
 //! Demotions, early fencings and missing probes, from the active controller's view of the brokers.
 
 use quorate_core::wording::join_ids;
-use quorate_wire::message::{DescribeBrokersResponse, DescribedFencing};
+use quorate_wire::message::{DescribeBrokersResponse, DescribedFencing, UNKNOWN_CONDITION};
 
 use super::{Finding, FindingKind};
 use crate::error::printable;
@@ -72,6 +72,35 @@ pub(crate) fn examine(view: &DescribeBrokersResponse) -> (Vec<Finding>, Vec<Stri
         ));
     }
     (warnings, facts)
+}
+
+/// Returns the running brokers about whose work the leader knows nothing yet.
+pub(crate) fn unknown(view: &DescribeBrokersResponse) -> Vec<i32> {
+    let running = view.brokers.iter().filter(|broker| !broker.is_fenced);
+    let unknown = running.filter(|broker| broker.condition == UNKNOWN_CONDITION);
+    unknown.map(|broker| broker.broker_id).collect()
+}
+
+impl Finding {
+    /// Creates the warning that the brokers' files have a higher minimum ISR than the one that
+    /// applies, or that an upgrade would store.
+    pub fn lowered_min_isr(in_files: usize, lower: usize, applies: bool) -> Finding {
+        let effect = if applies {
+            format!("a dynamic config lowers it to {lower}")
+        } else {
+            format!("an upgrade that enables eligible leader replicas would lower it to {lower}")
+        };
+        let cause = format!(
+            "the brokers' files have min.insync.replicas={in_files}, but {effect} for the topics \
+             that set none"
+        );
+        let step = format!(
+            "Run `kafka-configs.sh --alter --entity-type brokers --entity-default --add-config \
+             min.insync.replicas={in_files}`, and delete any lower value of a single broker. If \
+             {lower} is intended, remove the key from the files"
+        );
+        Finding::new(FindingKind::LoweredMinIsr, -1, &cause, &step)
+    }
 }
 
 fn false_alarm(id: i32, fencing: &DescribedFencing, count: i32) -> Finding {

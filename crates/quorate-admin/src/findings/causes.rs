@@ -71,6 +71,31 @@ impl Survey {
         causes
     }
 
+    /// Reports a controller that runs without a vote beside an even number of voters. With an odd
+    /// number, one more voter would tolerate no further failure.
+    pub(crate) fn unused_controller(&self, leader: &QuorumDescription) -> Option<Finding> {
+        let (_, view) =
+            self.views().find(|(_, view)| view.node_id == leader.partition.leader_id)?;
+        let changes = view.changes.as_ref()?;
+        let has_pool = view.diagnostics().is_some_and(|diagnostics| diagnostics.pool.is_some());
+        let is_changing = changes.under_way.is_some() || changes.target_voters.is_some();
+        let voters = leader.voters().size();
+        if voters % 2 == 1 || view.kraft_version < 1 || has_pool || is_changing {
+            return None;
+        }
+        let mut observers = changes.observers.iter().map(|observer| observer.observer_id);
+        let is_unused =
+            |id: &i32| leader.voter(*id).is_none() && leader.live_observers(*id).next().is_some();
+        let id = observers.find(is_unused)?;
+        let cause = format!(
+            "controller {id} runs, but is no voter, and {voters} voters tolerate no more failures \
+             than {}",
+            voters.checked_sub(1)?
+        );
+        let step = format!("Run `quorate quorum add {id}`, or stop it if it is not needed");
+        Some(Finding::new(FindingKind::UnusedController, id, &cause, &step))
+    }
+
     /// Reports the voters that the leader misses, where no known cause explains that.
     fn unexplained_voters(&self, links: &Links<'_>, causes: &[Finding]) -> Vec<Finding> {
         if causes.iter().any(|it| it.severity() == Severity::Alarm) {

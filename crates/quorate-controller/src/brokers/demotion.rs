@@ -1,4 +1,4 @@
-//! Maintenance mode: a demoted broker leads only where no other in-sync replica can.
+//! Maintenance mode: a demoted broker leads only where no other in-sync replica works.
 //!
 //! The log holds it as a dynamic config of the broker, which Kafka stores and ignores.
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use quorate_core::Instant;
+use quorate_maintenance::leaders::LogRecords;
 use quorate_metadata::{Broker, Metadata};
 use quorate_wire::Uuid;
 use quorate_wire::message::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
@@ -163,8 +164,9 @@ impl Brokers {
         let id = request.broker_id;
         let broker = self.check_epoch(turn.latest(), id, request.broker_epoch)?;
         self.removals.may_return.remove(id);
-        let mut records = vec![registration_change(broker, |record| record.fenced = UNFENCE)];
-        records.extend(self.sweeps.on_unfence(turn, &self.removals, id));
+        let unfencing = registration_change(broker, |record| record.fenced = UNFENCE);
+        let mut records = LogRecords::from([unfencing]);
+        records.append(self.sweeps.on_unfence(turn, &self.removals, id));
         self.append(turn, records)?;
         info!(broker = id, epoch = request.broker_epoch, "unfenced broker");
         self.detector.on_unfenced(turn, id);

@@ -13,7 +13,10 @@ mod steps;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use quorate_maintenance::condition::Condition;
 use quorate_maintenance::flags::is_demoted;
+use quorate_maintenance::leaders::Standing;
+use quorate_maintenance::links::Failures;
 use quorate_metadata::{Broker, Metadata, PartitionId, PartitionSet};
 use quorate_wire::Uuid;
 use quorate_wire::message::{BrokerRegistrationRequest, UnregisterBrokerRequest};
@@ -59,8 +62,10 @@ pub(crate) struct Removals {
     queue: VecDeque<i32>,
     started: u64,
     pub(crate) demoted: BTreeSet<i32>,
-    /// The active brokers whose condition lacks [`Permission::Lead`](quorate_maintenance::condition::Permission::Lead).
-    pub(crate) passed_over: BTreeSet<i32>,
+    /// The active brokers that were not fit at the last ranking.
+    pub(super) conditions: BTreeMap<i32, Condition>,
+    /// The links that had long failed at that time.
+    pub(crate) broken_links: Failures,
     /// The partitions that keep their leader. During a demotion or reassignment, a replica has joined
     /// them at a high watermark that stood still, so it can lack the `acks=1` messages since then.
     pub(crate) catching_up: Waits<PartitionId>,
@@ -85,6 +90,8 @@ struct Removal {
     is_needed: Cell<bool>,
     /// Whether the log can hold some of its records.
     has_begun: bool,
+    /// Whether the broker is demoted, and needs another pass after this one.
+    repeats: bool,
     /// The current phase and the last partition visited in it. `None` before the first step.
     cursor: Option<(Phase, Option<PartitionId>)>,
 }
@@ -112,6 +119,26 @@ impl Removals {
     pub(super) fn start_demotions(&mut self, latest: &Metadata) {
         for broker in self.demoted.clone().into_iter().filter(|&id| latest.leader_count(id) > 0) {
             self.start(broker);
+        }
+    }
+
+    /// Like [`Removals::start_demotions`], because a broker can now take over. A pass in progress
+    /// ends first, since restarting it could starve its last partitions.
+    pub(super) fn repeat_demotions(&mut self, latest: &Metadata) {
+        for broker in self.demoted.clone().into_iter().filter(|&id| latest.leader_count(id) > 0) {
+            match self.by_broker.get_mut(&broker) {
+                Some(removal) => removal.repeats = removal.cursor.is_some(),
+                None => _ = self.start(broker),
+            }
+        }
+    }
+
+    /// Returns the rank of a broker in elections, if it is available.
+    pub(crate) fn standing(&self, broker: i32) -> Standing {
+        Standing {
+            is_available: true,
+            is_demoted: self.demoted.contains(&broker),
+            condition: self.conditions.get(&broker).copied().unwrap_or(Condition::Fit),
         }
     }
 

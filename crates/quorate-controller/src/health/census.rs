@@ -11,12 +11,13 @@ use std::time::Duration;
 use quorate_core::Instant;
 use quorate_metadata::{Metadata, PartitionId};
 
-pub(crate) use self::counts::{BrokerCounts, Counts};
-use crate::configs::min_insync_replicas;
+pub(crate) use self::counts::{BrokerCounts, Counts, add_example};
+use super::links::BrokenLinks;
+use crate::configs::min_isrs;
 use crate::turn::Turn;
 use crate::turn::request::Reply;
 
-const STEP_PARTITIONS: usize = 2000;
+pub(super) const STEP_PARTITIONS: usize = 2000;
 /// The pause between passes for the monitoring is the longer of these two.
 const MIN_PAUSE: Duration = Duration::from_millis(500);
 const PAUSE_PER_PARTITION: Duration = Duration::from_micros(20);
@@ -51,6 +52,15 @@ impl Census {
         self.pass.is_none() && self.revision == Some(latest.revision())
     }
 
+    /// Makes the counts outdated if they lack a link that is now watched.
+    pub(crate) fn watch(&mut self, links: &BrokenLinks) {
+        let latest = self.pass.as_ref().map(|pass| &pass.counts).or(self.counts.as_ref());
+        if latest.is_some_and(|counts| links.watched().any(|link| !counts.uses.contains_key(&link)))
+        {
+            self.revision = None;
+        }
+    }
+
     pub(crate) fn enqueue(&mut self, waiter: Waiter) {
         self.queued.push(waiter);
     }
@@ -68,11 +78,11 @@ impl Census {
     }
 
     /// Runs one step. At the end of a pass, it returns the requests that have waited for it.
-    pub(crate) fn step(&mut self, turn: &Turn<'_, '_>) -> Vec<Waiter> {
+    pub(crate) fn step(&mut self, turn: &Turn<'_, '_>, links: &BrokenLinks) -> Vec<Waiter> {
         let latest = turn.latest();
         let mut pass = self.pass.take().unwrap_or_else(|| {
             self.revision = Some(latest.revision());
-            let counts = Counts::new(latest);
+            let counts = Counts::new(latest, links.watched());
             Pass { counts, cursor: None, waiters: std::mem::take(&mut self.queued) }
         });
         if pass.advance(turn) {
@@ -92,7 +102,7 @@ impl Pass {
         let latest = turn.latest();
         let mut rest = latest.partitions(self.cursor);
         let step = rest.by_ref().take(STEP_PARTITIONS);
-        self.cursor = self.counts.add(latest, step, |topic| min_insync_replicas(turn, topic));
+        self.cursor = self.counts.add(latest, step, &min_isrs(turn));
         rest.next().is_some()
     }
 }

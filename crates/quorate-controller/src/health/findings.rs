@@ -5,6 +5,8 @@
 use quorate_core::NodeId;
 use quorate_core::alarms::{Alarm, AlarmKind};
 use quorate_maintenance::condition::{Condition, Permission};
+use quorate_maintenance::flags::DRAINING;
+use quorate_maintenance::plans::Memory;
 use quorate_metadata::Broker;
 use quorate_rpc::diagnostics::describe_alarm;
 use quorate_wire::message::DescribedAlarm;
@@ -18,8 +20,12 @@ const MAX_ALARMS: usize = 100;
 
 pub(super) fn alarms(judge: &Judge<'_>, counts: &Counts) -> Vec<DescribedAlarm> {
     let mut found = Vec::new();
+    let healed = Memory::read(judge.latest).healed;
     for (&id, own) in &counts.brokers {
         let subject = Subject::new(judge, id, own);
+        if healed.contains(&id) {
+            found.extend(subject.healed());
+        }
         found.extend(subject.stalled());
         found.extend(subject.isolated());
         found.extend(subject.failed_directory());
@@ -150,10 +156,14 @@ impl<'a> Subject<'a> {
         if !has_lost_replicas && self.impairment.failed_directories == 0 {
             return None;
         }
-        let cause = format!(
+        let mut cause = format!(
             "broker {id} has a failed log directory, with replicas of {}",
             format_partitions(&self.own.lost),
         );
+        // A broker that registers without a directory does not say why.
+        if self.impairment.failed_directories == 0 {
+            cause += ", or has not yet created them again on a new disk";
+        }
         let step = format!(
             "Its log names the directory. Free space or replace the disk, and restart the broker \
              after `quorate broker can-stop {id}`. A new disk first needs `kafka-storage.sh \
@@ -240,6 +250,21 @@ impl<'a> Subject<'a> {
         let step = "Read its log, and check its liveness probe, memory, disks and links. It \
                     gets its leaderships back once it has stayed in sync";
         Some(self.alarm(AlarmKind::UnstableBroker, cause, step))
+    }
+
+    /// Without its replicas, a dead broker is no other finding, but the cluster still lacks it.
+    fn healed(&self) -> Option<Alarm> {
+        let id = self.id;
+        if self.condition != Condition::Retired || DRAINING.is_set(self.judge.latest, id) {
+            return None;
+        }
+        let cause =
+            format!("broker {id} is down, and healing has moved its replicas to the others");
+        let step = format!(
+            "Start it, and fill it with `quorate rebalance`. If it will not return, run `quorate \
+             broker unregister {id}`"
+        );
+        Some(self.alarm(AlarmKind::HealedBroker, cause, step))
     }
 
     fn failover(&self) -> String {

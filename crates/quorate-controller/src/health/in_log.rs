@@ -7,6 +7,7 @@ use quorate_core::Endpoint;
 use quorate_core::NodeId;
 use quorate_core::alarms::{Alarm, AlarmKind};
 use quorate_maintenance::condition::Condition;
+use quorate_maintenance::min_isr::Files;
 use quorate_metadata::{Metadata, PartitionSet};
 use quorate_rpc::diagnostics::describe_alarm;
 use quorate_wire::message::ClusterHealth;
@@ -17,8 +18,8 @@ use crate::turn::bounds::{count, shorten};
 
 /// Describes a cluster from its metadata alone, in one pass over all partitions. A broker that
 /// restarts is listed as down.
-pub fn describe_metadata(metadata: &Metadata) -> ClusterHealth {
-    let counts = Counts::of(metadata);
+pub fn describe_metadata(metadata: &Metadata, files: Files) -> ClusterHealth {
+    let counts = Counts::of(metadata, files);
     let mut health = describe(metadata, Some(&counts));
     for broker in metadata.brokers() {
         let has_replicas = counts.brokers.get(&broker.id()).map(|own| own.replicas > 0);

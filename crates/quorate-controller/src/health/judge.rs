@@ -10,10 +10,12 @@
 
 use quorate_core::Instant;
 use quorate_maintenance::condition::{Condition, Permission, select_listed};
+use quorate_maintenance::outlook::Outlook;
 use quorate_metadata::{Broker, Metadata};
 
 use super::census::Census;
 use super::incidents::Incidents;
+use super::links::BrokenLinks;
 use super::{Health, RETRY};
 use crate::brokers::{Brokers, Impairment, lag_timeout};
 use crate::settings::ControllerConfig;
@@ -25,6 +27,7 @@ pub(crate) struct Judge<'a> {
     pub(crate) latest: &'a Metadata,
     pub(crate) census: &'a Census,
     pub(super) incidents: &'a Incidents,
+    links: &'a BrokenLinks,
     /// Only the active controller gets heartbeats.
     pub(super) brokers: Option<&'a Brokers>,
     /// Whether most brokers are slow. The cause is then the rate of changes.
@@ -39,7 +42,7 @@ impl<'a> Judge<'a> {
         health: &'a Health,
         brokers: Option<&'a Brokers>,
     ) -> Judge<'a> {
-        let Health { census, incidents, .. } = health;
+        let Health { census, incidents, links, .. } = health;
         let mut running = 0;
         let mut slow = 0;
         for impairment in brokers.iter().flat_map(|brokers| brokers.impairments(latest)) {
@@ -51,16 +54,32 @@ impl<'a> Judge<'a> {
         }
         // One slow broker is never a majority, not even of one.
         let is_cluster_busy = slow >= 2 && 2 * slow > running;
-        Judge { now, config, latest, census, incidents, brokers, is_cluster_busy }
+        Judge { now, config, latest, census, incidents, links, brokers, is_cluster_busy }
     }
 
     pub(crate) fn condition(&self, broker: &Broker) -> Condition {
         let own = self.by_own_evidence(broker);
         match own {
             Condition::Fit | Condition::Unstable if self.is_alone(broker) => Condition::Alone,
-            Condition::Behind if self.is_alone(broker) => Condition::AloneBehind,
+            Condition::Behind | Condition::UnstableBehind if self.is_alone(broker) => {
+                Condition::AloneBehind
+            }
             _ => own,
         }
+    }
+
+    /// Returns the input of the decisions that the commands make too.
+    pub(crate) fn outlook(&self) -> Outlook {
+        let counts = self.census.counts.as_ref();
+        let links = counts.map(|counts| counts.links.clone()).unwrap_or_default();
+        let broken = self.links.iter().collect();
+        let mut outlook = Outlook::new(self.latest, |broker| self.condition(broker), links, broken);
+        // Their fencing is not in the log yet.
+        let is_leaving = |broker: &&Broker| {
+            broker.is_active() && self.brokers.is_some_and(|brokers| !brokers.is_active(broker))
+        };
+        outlook.remove(&Vec::from_iter(self.latest.brokers().filter(is_leaving).map(Broker::id)));
+        outlook
     }
 
     /// Returns the followers that are out of sync with this leader, and with no other.
@@ -141,13 +160,13 @@ impl<'a> Judge<'a> {
         if !impairment.is_known {
             return Condition::Unknown;
         }
-        if impairment.is_late(self.now) {
-            return Condition::Behind;
+        let is_unstable = self.incidents.instability(broker.id()).is_some();
+        match (is_unstable, impairment.is_late(self.now)) {
+            (true, true) => Condition::UnstableBehind,
+            (true, false) => Condition::Unstable,
+            (false, true) => Condition::Behind,
+            (false, false) => Condition::Fit,
         }
-        if self.incidents.instability(broker.id()).is_some() {
-            return Condition::Unstable;
-        }
-        Condition::Fit
     }
 
     /// Whether the failover has fenced the broker as stalled, or would have without a veto. A new

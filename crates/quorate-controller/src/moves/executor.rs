@@ -24,6 +24,7 @@ use super::progress::{Progress, Wait};
 use super::readings::Readings;
 use super::space::Claims;
 use crate::brokers::Brokers;
+use crate::configs::min_isrs;
 use crate::health::Health;
 use crate::partitions::Updater;
 use crate::turn::Turn;
@@ -214,8 +215,9 @@ impl Executor {
         }
         self.pass.count_active(turn.latest(), self.active.values().map(|it| &it.1));
         let mut updater = Updater::new(turn, brokers.removals());
-        let judge = health.judge(turn, brokers);
-        let surroundings = Surroundings { turn, brokers, judge: &judge, readings };
+        let outlook = &health.judge(turn, brokers).outlook();
+        let minimums = &min_isrs(turn);
+        let surroundings = Surroundings { turn, brokers, outlook, minimums, readings };
         for index in moves.clone() {
             self.visit(surroundings, &mut updater, index);
         }

@@ -11,19 +11,19 @@ use std::time::Duration;
 use quorate_core::Instant;
 use quorate_maintenance::condition::{Condition, Permission};
 use quorate_maintenance::flags;
-use quorate_maintenance::plans::{Memory, Move, Stage, State, StoredPlan};
+use quorate_maintenance::plans::{Memory, Move, Stage, State};
 use quorate_maintenance::replicas::is_replica_lost;
-use quorate_metadata::Metadata;
+use quorate_metadata::{Broker, Metadata};
 use quorate_wire::metadata::ConfigRecord;
 use tracing::warn;
 
-use self::job::{Job, Outcome};
+use self::job::{Job, Outcome, Planned};
 use self::losses::Losses;
 use super::Worker;
 use super::executor::Executor;
 use super::readings::Readings;
 use crate::brokers::Brokers;
-use crate::configs::min_insync_replicas;
+use crate::configs;
 use crate::health::census::Census;
 use crate::health::{Health, Judge};
 use crate::turn::Turn;
@@ -66,6 +66,8 @@ pub(super) struct Healer {
     awaited: Option<(i32, Condition)>,
     /// The reasons why the last attempt has stored no plan.
     heal_failure: Option<String>,
+    /// The reason why the latest plan has left partitions out.
+    left_out: Option<String>,
     pub(super) drain_failure: Option<String>,
 }
 
@@ -80,7 +82,8 @@ impl Healer {
     }
 
     pub(super) fn problems(&self) -> impl Iterator<Item = String> {
-        self.losses.hold.iter().chain(&self.heal_failure).cloned()
+        let failure = self.heal_failure.as_ref().or(self.left_out.as_ref());
+        self.losses.hold.iter().chain(failure).cloned()
     }
 
     /// Describes a wait that is no problem, because it ends within seconds.
@@ -99,6 +102,9 @@ impl Healer {
             let wait = executor.status.waits.first();
             let reason = wait.map_or("its moves were skipped", |wait| &wait.example);
             self.heal_failure = Some(format!("the last healing has moved nothing: {reason}"));
+        } else if self.left_out.is_some() {
+            // The rest may fit now. Each such round has rebuilt something, so the rounds end.
+            self.next_attempt = Instant::default();
         }
     }
 
@@ -125,6 +131,7 @@ impl Healer {
         let due = self.losses.due_brokers(turn, brokers, &judge, &memory.declined);
         if due.is_empty() {
             self.heal_failure = None;
+            self.left_out = None;
             self.was_futile = false;
         }
         if memory.resume.is_none() {
@@ -157,6 +164,9 @@ impl Healer {
         if is_counted {
             memory.declined.retain(|id| self.losses.get(*id).is_some());
         }
+        memory.healed.retain(|&id| {
+            latest.broker(id).is_some_and(Broker::is_fenced) && !flags::DRAINING.is_set(latest, id)
+        });
         if let Some(drain) = &mut memory.resume {
             drain.brokers.retain(|&id| {
                 let has_replicas = census.broker(id).is_some_and(|counts| counts.replicas > 0);
@@ -244,7 +254,7 @@ impl Healer {
             id: turn.random(),
             metadata: turn.latest().clone(),
             sizes,
-            default_min_isr: min_insync_replicas(turn, ""),
+            files: configs::files(turn),
             refusing: readings.refusing(turn.now()).collect(),
             unfit: self.unfit.clone(),
             demoted: brokers.removals().demoted.iter().copied().collect(),
@@ -294,14 +304,17 @@ impl Healer {
         }
         match healed {
             Some(Ok(_)) if executor.is_some() => {}
-            Some(Ok(plan)) => return self.store(turn, plan, attempt.brokers),
+            Some(Ok(planned)) => return self.store(turn, planned, attempt.brokers, memory),
             Some(Err(reason)) => {
                 let ids = Vec::from_iter(attempt.brokers);
                 warn!(brokers = ?ids, reason, "cannot rebuild the replicas of dead brokers");
                 self.heal_failure =
                     Some(format!("the replicas of brokers {ids:?} cannot be rebuilt: {reason}"));
             }
-            None => self.heal_failure = None,
+            None => {
+                self.heal_failure = None;
+                self.left_out.take_if(|_| executor.is_none());
+            }
         }
         drained.map(|outcome| self.resume_drain(turn, outcome, memory)).unwrap_or_default()
     }
@@ -325,8 +338,9 @@ impl Healer {
     fn store(
         &mut self,
         turn: &Turn<'_, '_>,
-        mut plan: StoredPlan,
+        Planned { mut plan, rest }: Planned,
         brokers: BTreeSet<i32>,
+        memory: &mut Memory,
     ) -> Vec<ConfigRecord> {
         plan.moves.retain(|planned| is_still_needed(turn.latest(), planned));
         if plan.moves.is_empty() {
@@ -334,6 +348,12 @@ impl Healer {
         }
         let ids = Vec::from_iter(&brokers);
         audit!(WARN: turn, brokers = ?ids, "rebuilding the replicas of dead brokers");
+        self.left_out = rest.map(|(partitions, reason)| {
+            warn!(brokers = ?ids, partitions, reason, "cannot rebuild some replicas of dead brokers");
+            format!("healing leaves out {partitions} of the partitions of brokers {ids:?}: {reason}")
+        });
+        let is_dead = |id: &&i32| turn.latest().broker(**id).is_some_and(Broker::is_fenced);
+        memory.healed.extend(brokers.iter().filter(is_dead));
         self.planned = brokers;
         if !self.was_futile {
             self.heal_failure = None;
@@ -348,7 +368,7 @@ impl Healer {
         memory: &mut Memory,
     ) -> Vec<ConfigRecord> {
         let mut plan = match outcome {
-            Ok(plan) => plan,
+            Ok(planned) => planned.plan,
             Err(reason) => {
                 self.drain_failure = Some(reason);
                 return Vec::new();

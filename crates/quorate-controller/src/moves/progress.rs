@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_maintenance::condition::Condition;
+use quorate_maintenance::links::Link;
+use quorate_maintenance::outlook::Hindrance;
 use quorate_maintenance::plans::{MAX_RECEIVED, Move, can_finish};
 use quorate_metadata::{Metadata, NO_LEADER, Partition, PartitionId};
 use quorate_wire::message::{DescribedMove, DescribedPlan, DescribedWait};
@@ -34,6 +36,8 @@ pub(super) enum Wait {
     /// For a running receiver whose condition lets it receive nothing.
     Unfit(i32, Condition),
     Isr(i32),
+    /// For a replica that stays, or a link, without which the move would stop the writes.
+    Hindered(Hindrance),
     /// For earlier moves to free the space that the plan counts on.
     Space(i32),
     /// For space in a directory, as it is now.
@@ -52,6 +56,7 @@ impl Wait {
             Wait::Leader => "offline",
             Wait::Receiver(_) | Wait::Unfit(..) => "receiver",
             Wait::Isr(_) => "under-replicated",
+            Wait::Hindered(_) => "impaired",
             Wait::Space(_) => "space",
             Wait::Disk(_) => "disk",
             Wait::Sizes(_) => "sizes",
@@ -65,6 +70,8 @@ impl Wait {
         match self {
             Wait::Receiver(id) | Wait::Unfit(id, _) | Wait::Isr(id) | Wait::Space(id) => Some(id),
             Wait::Disk(id) | Wait::Sizes(id) | Wait::Deletion(id) => Some(id),
+            Wait::Hindered(Hindrance::Condition(id, _)) => Some(id),
+            Wait::Hindered(Hindrance::Link(_)) => None,
             Wait::Turn | Wait::Leader | Wait::Throttle | Wait::Election => None,
         }
     }
@@ -83,7 +90,12 @@ impl Wait {
                 };
                 format!("the {state} broker {id}")
             }
-            Wait::Unfit(id, condition) => format!("broker {id}, which {}", condition.phrase()),
+            Wait::Unfit(id, condition) | Wait::Hindered(Hindrance::Condition(id, condition)) => {
+                format!("broker {id}, which {}", condition.phrase())
+            }
+            Wait::Hindered(Hindrance::Link(Link { leader, follower })) => {
+                format!("broker {follower} to keep up with broker {leader}")
+            }
             Wait::Isr(id) => format!("the lagging replica on broker {id}"),
             Wait::Space(id) => format!("free space on broker {id}"),
             Wait::Disk(id) => format!("free space in a log directory of broker {id}"),

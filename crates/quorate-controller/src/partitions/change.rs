@@ -8,6 +8,8 @@
 //! When the ISR and the ELR are both empty, the last known leader is elected. That election is
 //! unclean, but needs no operator.
 
+use quorate_maintenance::leaders::{Candidates, Choice, Reason, Standing, choose};
+use quorate_maintenance::links::Failures;
 use quorate_metadata::{MetadataVersion, NO_LEADER, Partition};
 use quorate_wire::metadata::PartitionChangeRecord;
 
@@ -34,10 +36,7 @@ pub(super) struct Change<'a> {
     pub elr: Vec<i32>,
     /// The next value of `LastKnownElr`, in which Kafka stores the last known leader.
     last_known: Vec<i32>,
-    pub leader: i32,
     pub recovery_state: i8,
-    /// The new leader may lack committed messages.
-    pub is_unclean: bool,
 }
 
 impl<'a> Change<'a> {
@@ -49,9 +48,7 @@ impl<'a> Change<'a> {
             isr: current.isr().to_vec(),
             elr: current.elr().to_vec(),
             last_known: current.last_known_elr().to_vec(),
-            leader: current.leader(),
             recovery_state: current.leader_recovery_state(),
-            is_unclean: false,
         }
     }
 
@@ -139,60 +136,40 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Keeps the leader or elects another. With `prefers_first`, the first replica takes over.
-    /// A demoted replica leads only if no other with the same claim can. Among the rest, one that is
-    /// passed over comes last, but only in a clean election that needs a new leader.
+    /// Keeps the leader or elects another, and changes the lists to match.
     pub(super) fn elect(
         &mut self,
-        prefers_first: bool,
-        can_lead: impl Fn(i32) -> bool,
-        is_demoted: impl Fn(i32) -> bool,
-        is_passed_over: impl Fn(i32) -> bool,
-    ) {
-        let can_lead =
-            |replica: &i32| self.assignment.replicas.contains(replica) && can_lead(*replica);
-        let complete = if self.isr.is_empty() { &self.elr } else { &self.isr };
-        // A member that cannot lead now may be able to soon, and would then take over again.
-        let would_stay = |id: i32| !is_demoted(id) || complete.iter().all(|id| is_demoted(*id));
-        let preferred =
-            self.assignment.replicas.first().filter(|id| prefers_first && would_stay(**id));
-        let candidates =
-            preferred.into_iter().chain(Some(&self.leader)).chain(&self.assignment.replicas);
-        let candidates = candidates.copied().filter(|id| complete.contains(id) && can_lead(id));
-        // A broker's condition neither deposes a leader nor overrules a preferred election.
-        let is_exempt = |id: i32| id == self.leader || Some(&id) == preferred;
-        let drawbacks = |id: &i32| (is_demoted(*id), is_passed_over(*id) && !is_exempt(*id));
-        let flawless = candidates.clone().find(|id| drawbacks(id) == (false, false));
-        if let Some(leader) = flawless.or_else(|| candidates.min_by_key(drawbacks)) {
-            self.leader = leader;
-            self.last_known.clear();
-            if self.isr.is_empty() {
-                self.set_isr(vec![leader]);
-            }
-            return;
-        }
-        let last_known = match &self.last_known[..] {
-            [leader] if complete.is_empty() => Some(leader),
-            _ => None,
+        reason: Reason,
+        broken: &Failures,
+        standing: impl Fn(i32) -> Standing,
+    ) -> Choice {
+        let candidates = Candidates {
+            replicas: &self.assignment.replicas,
+            isr: &self.isr,
+            elr: &self.elr,
+            last_known: &self.last_known,
+            leader: self.current.leader(),
         };
-        let others = self.assignment.replicas.iter().filter(|_| self.rules.allows_unclean);
-        let others = others.clone().filter(|id| !is_demoted(**id)).chain(others);
-        let Some(leader) = last_known.into_iter().chain(others).copied().find(can_lead) else {
-            self.leader = NO_LEADER;
+        let choice = choose(reason, candidates, broken, standing);
+        let leader = choice.leader();
+        if leader == NO_LEADER {
             // A cancelled reassignment can remove the whole ISR, which only the ELR feature allows.
             let (before, replicas) = (self.current.isr(), &self.assignment.replicas);
             let is_removed = !before.is_empty() && !before.iter().any(|id| replicas.contains(id));
             if !self.rules.elr_enabled && self.isr.is_empty() && is_removed {
                 self.isr.extend(self.assignment.replicas.first());
             }
-            return;
-        };
-        self.leader = leader;
-        self.isr = vec![leader];
-        self.elr.clear();
+            return choice;
+        }
         self.last_known.clear();
-        self.recovery_state = RECOVERING;
-        self.is_unclean = true;
+        if choice.is_unclean() {
+            self.isr = vec![leader];
+            self.elr.clear();
+            self.recovery_state = RECOVERING;
+        } else if self.isr.is_empty() {
+            self.set_isr(vec![leader]);
+        }
+        choice
     }
 
     /// Whether a replica is in the ISR or the ELR, or is the last known leader.
@@ -200,8 +177,19 @@ impl<'a> Change<'a> {
         [&self.isr, &self.elr, &self.last_known].iter().any(|list| list.contains(&replica))
     }
 
-    /// Returns a record with the changed fields, without the partition's id and directories.
-    pub(super) fn to_record(&self, version: MetadataVersion) -> PartitionChangeRecord {
+    /// Whether the record must name the leader, which raises the leader epoch even if it is the same.
+    pub(super) fn starts_epoch(&self, choice: Choice, version: MetadataVersion) -> bool {
+        let current = self.current;
+        let is_removed = |replica| !self.assignment.replicas.contains(replica);
+        choice.leader() != current.leader()
+            || choice.is_unclean()
+            || current.replicas().iter().any(is_removed)
+            || (version.bumps_leader_epoch_on_isr_shrink()
+                && current.isr().iter().any(|replica| !self.isr.contains(replica)))
+    }
+
+    /// Returns a record with the changed fields, without the partition's id, leader and directories.
+    pub(super) fn to_record(&self) -> PartitionChangeRecord {
         let current = self.current;
         // Comparing slices calls `memcmp`, which is slow for empty ones on some processors.
         let changed =
@@ -215,16 +203,6 @@ impl<'a> Change<'a> {
             last_known_elr: changed(&self.last_known, current.last_known_elr()),
             ..Default::default()
         };
-        let is_removed = |replica| !self.assignment.replicas.contains(replica);
-        // The leader field raises the leader epoch, even if it names the same leader.
-        if self.leader != current.leader()
-            || self.is_unclean
-            || (record.replicas.is_some() && current.replicas().iter().any(is_removed))
-            || (version.bumps_leader_epoch_on_isr_shrink()
-                && current.isr().iter().any(|replica| !self.isr.contains(replica)))
-        {
-            record.leader = self.leader;
-        }
         if self.recovery_state != current.leader_recovery_state() {
             record.leader_recovery_state = self.recovery_state;
         }

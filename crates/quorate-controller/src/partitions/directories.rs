@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_maintenance::leaders::Reason;
 use quorate_maintenance::replicas::is_online;
 use quorate_metadata::{Partition, PartitionId};
 use quorate_wire::message::{
@@ -12,7 +13,7 @@ use quorate_wire::message::{
 use quorate_wire::metadata::PartitionChangeRecord;
 use tracing::warn;
 
-use super::updater::{Election, Target, Updater};
+use super::updater::{Target, Updater};
 use crate::brokers::Brokers;
 use crate::turn::Turn;
 use crate::turn::error::{ApiError, code};
@@ -79,7 +80,7 @@ pub(crate) fn assign_directories(
     for (partition, directory) in assignments.into_values() {
         let mut both = partition.directory_of(broker).into_iter().chain([directory]);
         let is_move = both.all(|directory| is_online(registration.directories(), directory));
-        let election = if is_move { Election::Clean } else { Election::Configured };
+        let election = is_move.then_some(Reason::CLEAN);
         let mut target =
             Target { directory: Some((broker, directory)), election, ..Target::default() };
         if updater.is_emptied(partition, broker, directory) {

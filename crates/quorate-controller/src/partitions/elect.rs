@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 
+use quorate_maintenance::leaders::Reason;
 use quorate_metadata::{NO_LEADER, Partition, PartitionId};
 use quorate_wire::message::{
     ElectLeadersRequest, ElectLeadersResponse, ElectLeadersTopic, PartitionElectionResult,
     ReplicaElectionResult,
 };
 
-use super::updater::{Election, Target, Updater};
+use super::updater::{Target, Updater};
 use crate::brokers::Brokers;
 use crate::turn::Turn;
 use crate::turn::audit::audit;
@@ -29,8 +30,8 @@ pub(crate) fn elect_leaders(
         return responder.respond_now(turn, Ok(ElectLeadersResponse::default()));
     }
     let election = match request.election_type {
-        0 => Ok(Election::Preferred),
-        1 => Ok(Election::Unclean),
+        0 => Ok(Reason::Preferred),
+        1 => Ok(Reason::Unclean),
         other => {
             Err(ApiError::new(code::INVALID_REQUEST, format!("Unknown election type {other}")))
         }
@@ -38,9 +39,9 @@ pub(crate) fn elect_leaders(
     match responder.check_timeout(turn, request.timeout_ms).and(election) {
         Ok(election) => {
             let topics = request.topic_partitions.as_ref().map(Vec::len);
-            let unclean = election == Election::Unclean;
+            let unclean = election == Reason::Unclean;
             audit!(turn, unclean, topics, "request to elect partition leaders");
-            let progress = Progress { election, ..Progress::default() };
+            let progress = Progress { election, topics: Vec::new(), cursor: None, errors: 0 };
             brokers.queue_election(PendingElection { responder, progress });
         }
         Err(error) => responder.respond_now(turn, Err(error)),
@@ -53,9 +54,8 @@ pub(crate) struct PendingElection {
     progress: Progress,
 }
 
-#[derive(Default)]
 struct Progress {
-    election: Election,
+    election: Reason,
     /// The results of the topics visited so far. The last topic can be incomplete.
     topics: Vec<ReplicaElectionResult>,
     /// The last partition visited for a request that covers all partitions.
@@ -183,14 +183,10 @@ impl Outcome {
     }
 }
 
-fn elect(
-    updater: &mut Updater<'_, '_, '_>,
-    partition: Partition<'_>,
-    election: Election,
-) -> Outcome {
+fn elect(updater: &mut Updater<'_, '_, '_>, partition: Partition<'_>, election: Reason) -> Outcome {
     let leader = partition.leader();
     let (is_needed, failure) = match election {
-        Election::Preferred => {
+        Reason::Preferred => {
             (partition.replicas().first() != Some(&leader), Outcome::NoPreferredLeader)
         }
         _ => (leader == NO_LEADER, Outcome::NoEligibleLeader),
@@ -199,7 +195,7 @@ fn elect(
         return Outcome::NotNeeded;
     }
     // Differs from Kafka, which also reports success if the record only changes other fields.
-    match updater.change(partition, Target { election, ..Target::default() }) {
+    match updater.change(partition, Target { election: Some(election), ..Target::default() }) {
         Some(record) if record.leader >= 0 && record.leader != leader => Outcome::Elected,
         _ => failure,
     }

@@ -13,6 +13,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_maintenance::leaders::{Candidates, LogRecords, Reason, Standing, choose};
+use quorate_maintenance::links::Failures;
+use quorate_maintenance::min_isr;
 use quorate_maintenance::replicas::{is_online, is_unknown};
 use quorate_metadata::{
     BROKER_RESOURCE, Metadata, NO_LEADER, Partition, PartitionId, PartitionSet, TOPIC_RESOURCE,
@@ -23,7 +26,6 @@ use quorate_wire::metadata::{
 };
 use tracing::warn;
 
-use crate::configs::parse_min_insync_replicas;
 use crate::settings::schema::MIN_INSYNC_REPLICAS;
 
 /// The evidence of false claims in the records since the last loaded snapshot.
@@ -145,17 +147,18 @@ impl FalseClaims {
 
     /// Returns the records that withdraw all false claims. The passes of the active controller then
     /// elect leaders, and select last known leaders, from the claims that remain.
-    pub(crate) fn corrections(&self, latest: &Metadata) -> Vec<MetadataRecord> {
+    pub(crate) fn corrections(&self, latest: &Metadata) -> LogRecords {
         let with_elr = latest.partitions_in(PartitionSet::WithElr, None);
         // An invalid leader comes from an unclean election, and never reports its recovery.
         let recovering = latest.partitions_in(PartitionSet::Recovering, None);
         let others = recovering.filter(|partition| {
             partition.elr().is_empty() && partition.last_known_elr().is_empty()
         });
-        let changes =
-            with_elr.chain(others).filter_map(|partition| self.correct(latest, partition));
-        let changes = Vec::from_iter(changes);
-        if let Some(first) = changes.first() {
+        let mut changes = LogRecords::default();
+        for partition in with_elr.chain(others) {
+            self.correct(latest, partition, &mut changes);
+        }
+        if let Some(MetadataRecord::PartitionChange(first)) = changes.first() {
             warn!(
                 partitions = changes.len(),
                 topic = latest.topic(first.topic_id).map(|topic| topic.name()),
@@ -164,14 +167,10 @@ impl FalseClaims {
                  removing them until they are in sync again"
             );
         }
-        changes.into_iter().map(MetadataRecord::PartitionChange).collect()
+        changes
     }
 
-    fn correct(
-        &self,
-        latest: &Metadata,
-        partition: Partition<'_>,
-    ) -> Option<PartitionChangeRecord> {
+    fn correct(&self, latest: &Metadata, partition: Partition<'_>, changes: &mut LogRecords) {
         let leader = partition.leader();
         let has_leader = leader != NO_LEADER;
         let is_replica = |broker: i32| partition.replicas().contains(&broker);
@@ -193,15 +192,19 @@ impl FalseClaims {
             last_known_elr: pruned(partition.last_known_elr(), may_be_last),
             ..Default::default()
         };
-        if has_leader && (!is_replica(leader) || latest.broker(leader).is_none()) {
-            record.leader = NO_LEADER;
-        }
-        if record == PartitionChangeRecord::default() {
-            return None;
-        }
+        let has_changes = record != PartitionChangeRecord::default();
         record.topic_id = partition.id().topic;
         record.partition_id = partition.id().index;
-        Some(record)
+        if has_leader && (!is_replica(leader) || latest.broker(leader).is_none()) {
+            // No broker is available before the activation has ended.
+            let standing = |_| Standing::of_kafka(false);
+            changes.push_election(
+                record,
+                choose(Reason::CLEAN, Candidates::of(partition), &Failures::default(), standing),
+            );
+        } else if has_changes {
+            changes.push(MetadataRecord::PartitionChange(record));
+        }
     }
 }
 
@@ -229,7 +232,7 @@ fn logged_min_isr(metadata: &Metadata, partition: Partition<'_>) -> Option<usize
     let key = MIN_INSYNC_REPLICAS.name;
     let own = metadata.config(TOPIC_RESOURCE, metadata.topic(partition.id().topic)?.name(), key);
     let text = own.or_else(|| metadata.config(BROKER_RESOURCE, "", key))?;
-    Some(parse_min_insync_replicas(text).min(partition.replicas().len()))
+    Some(min_isr::parse(text).min(partition.replicas().len()))
 }
 
 fn is_lost(metadata: &Metadata, broker: i32, directory: Uuid) -> bool {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_maintenance::leaders::{Choice, Reason};
 use quorate_metadata::{Metadata, Partition, PartitionId, Topic};
 use quorate_wire::message::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
@@ -9,7 +10,7 @@ use quorate_wire::message::{
 };
 
 use super::reassignments::{Assignment, without};
-use super::updater::{Election, Target, Updater};
+use super::updater::{Target, Updater};
 use crate::brokers::Brokers;
 use crate::configs;
 use crate::topics::{Assigner, check_batch_size};
@@ -115,7 +116,7 @@ fn reassign_all(
         .any(|it| plan.conflicts(turn.latest(), it.partition.id(), &it.assignment.target()));
     let mut updater = Updater::new(turn, brokers.removals());
     for Move { partition, assignment, isr } in moves.values() {
-        let election = if isr.is_some() { Election::Configured } else { Election::Clean };
+        let election = if isr.is_some() { None } else { Some(Reason::CLEAN) };
         let (assignment, isr) = (Some(assignment), isr.as_deref());
         updater.change(*partition, Target { assignment, isr, election, ..Target::default() });
     }
@@ -196,7 +197,7 @@ impl Updater<'_, '_, '_> {
         let assignment = Some(&Assignment::of(partition).moved_to(to));
         self.change(
             partition,
-            Target { assignment, election: Election::Clean, ..Target::default() },
+            Target { assignment, election: Some(Reason::CLEAN), ..Target::default() },
         );
     }
 
@@ -206,11 +207,19 @@ impl Updater<'_, '_, '_> {
         let isr = without(partition.isr(), partition.adding_replicas());
         self.change(
             partition,
-            Target { assignment, isr: Some(&isr), election: Election::Clean, ..Target::default() },
+            Target {
+                assignment,
+                isr: Some(&isr),
+                election: Some(Reason::CLEAN),
+                ..Target::default()
+            },
         );
     }
 
-    pub(crate) fn elect_preferred(&mut self, partition: Partition<'_>) {
-        self.change(partition, Target { election: Election::Preferred, ..Target::default() });
+    pub(crate) fn elect_for_plan(&mut self, partition: Partition<'_>) -> Choice {
+        self.elect_and_change(
+            partition,
+            Target { election: Some(Reason::Plan), ..Target::default() },
+        )
     }
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::Instant;
+use quorate_maintenance::leaders::{LogRecords, Reason};
 use quorate_metadata::{PartitionId, PartitionSet};
-use quorate_wire::metadata::MetadataRecord;
 
-use super::updater::{Election, Target, Updater};
+use super::updater::{Target, Updater};
 use crate::brokers::Removals;
 use crate::turn::Turn;
 
@@ -97,7 +97,7 @@ impl Sweeps {
         turn: &Turn<'_, '_>,
         removals: &Removals,
         broker: i32,
-    ) -> Vec<MetadataRecord> {
+    ) -> LogRecords {
         self.warming.retain(|_, end| *end > turn.now());
         let config = turn.config();
         if config.paces_rebalance && turn.latest().summary().imbalanced_partition_count() > 0 {
@@ -117,7 +117,7 @@ impl Sweeps {
     }
 
     /// Runs one step of the most urgent pass that is due, and returns the records to append.
-    pub(crate) fn step(&mut self, turn: &Turn<'_, '_>, removals: &Removals) -> Vec<MetadataRecord> {
+    pub(crate) fn step(&mut self, turn: &Turn<'_, '_>, removals: &Removals) -> LogRecords {
         let (now, latest) = (turn.now(), turn.latest());
         let mut updater = Updater::new(turn, removals);
         if self.leaderless.is_due(now) {
@@ -143,8 +143,8 @@ impl Sweeps {
             let first = partition.replicas().first().filter(|it| **it != partition.leader());
             if let Some(&end) = first.and_then(|it| self.warming.get(it)).filter(|it| **it > now) {
                 self.retry = Some(self.retry.map_or(end, |it| it.min(end)));
-            } else if first.is_some_and(|&preferred| !updater.is_passed_over(preferred)) {
-                let target = Target { election: Election::Preferred, ..Target::default() };
+            } else if first.is_some() {
+                let target = Target { election: Some(Reason::Rebalance), ..Target::default() };
                 moved += usize::from(updater.change(partition, target).is_some());
             }
             if moved == quota {

@@ -5,6 +5,7 @@ mod ordinary;
 use std::cell::Cell;
 use std::hint::black_box;
 
+use quorate_maintenance::leaders::{Choice, LogRecords, Reason, Standing};
 use quorate_maintenance::plans;
 use quorate_maintenance::replicas::{LOST, UNASSIGNED_DIRECTORY, is_online, is_unknown};
 use quorate_metadata::{Broker, Partition, PartitionId, PartitionSet, TOPIC_RESOURCE};
@@ -29,21 +30,8 @@ pub(super) struct Target<'a> {
     /// The replica that becomes the last candidate again, because no other copy can return.
     pub last_candidate: Option<i32>,
     pub assignment: Option<&'a Assignment>,
-    pub election: Election,
-}
-
-/// The replicas that can become the leader.
-#[derive(Clone, Copy, Default, PartialEq)]
-pub(super) enum Election {
-    /// `Clean` or `Unclean`, as the topic's `unclean.leader.election.enable` says.
-    #[default]
-    Configured,
-    /// The ISR, then the ELR, then the last known leader.
-    Clean,
-    /// Like `Clean`, but the first replica also takes over from a working leader.
-    Preferred,
-    /// Like `Clean`, then any available replica.
-    Unclean,
+    /// Without one, the topic's `unclean.leader.election.enable` decides who can become the leader.
+    pub election: Option<Reason>,
 }
 
 /// An updater remembers this many brokers, each in the slot that its id selects.
@@ -54,7 +42,8 @@ const BROKER_SLOTS: usize = 32;
 struct Replica<'t> {
     id: i32,
     broker: Option<&'t Broker>,
-    is_active: bool,
+    /// It is available if the broker is active, whatever its directories.
+    standing: Standing,
     is_unregistering: bool,
     has_failed_directories: bool,
     renames_directories: bool,
@@ -78,7 +67,7 @@ pub(crate) struct Updater<'t, 'a, 'b> {
     inherited_rules: Option<Rules>,
     /// A partition needs about eight lookups, and its neighbors use the same brokers.
     replicas: [Cell<Option<Replica<'t>>>; BROKER_SLOTS],
-    records: Vec<MetadataRecord>,
+    records: LogRecords,
     /// The partitions whose leaders must wait for a replica that has just joined the ISR.
     pub(super) deferred: Vec<PartitionId>,
 }
@@ -94,7 +83,7 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
             rules: None,
             inherited_rules: None,
             replicas: Default::default(),
-            records: Vec::new(),
+            records: LogRecords::default(),
             deferred: Vec::new(),
         }
     }
@@ -107,7 +96,7 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         Updater { fenced: Some(broker), ..self }
     }
 
-    pub(crate) fn into_records(self) -> Vec<MetadataRecord> {
+    pub(crate) fn into_records(self) -> LogRecords {
         self.records
     }
 
@@ -166,14 +155,29 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         partition: Partition<'_>,
         target: Target<'_>,
     ) -> Option<&PartitionChangeRecord> {
-        let id = partition.id();
-        let mut rules = self.rules(id.topic);
-        if target.election != Election::Configured {
-            rules.allows_unclean = target.election == Election::Unclean;
-        } else if rules.allows_unclean && target.assignment.is_none() {
-            let mut complete = partition.isr().iter().chain(partition.elr());
-            rules.allows_unclean = !complete.any(|id| self.removals.may_return.contains(id));
+        let count = self.records.len();
+        self.elect_and_change(partition, target);
+        match self.records.get(count) {
+            Some(MetadataRecord::PartitionChange(record)) => Some(record),
+            _ => None,
         }
+    }
+
+    /// Like [`Updater::change`], and returns the result of the election.
+    pub(super) fn elect_and_change(
+        &mut self,
+        partition: Partition<'_>,
+        target: Target<'_>,
+    ) -> Choice {
+        let id = partition.id();
+        let rules = self.rules(id.topic);
+        let mut reason = target.election.unwrap_or_else(|| {
+            let mut complete = partition.isr().iter().chain(partition.elr());
+            let allows_unclean = rules.allows_unclean
+                && (target.assignment.is_some()
+                    || !complete.any(|id| self.removals.may_return.contains(id)));
+            Reason::Change { allows_unclean }
+        });
         let mut change = Change::new(partition, rules);
         if let Some(assignment) = target.assignment {
             change.assignment.clone_from(assignment);
@@ -252,13 +256,19 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         if let Some(replica) = target.last_candidate {
             change.restore(replica);
         }
-        let prefers_first = target.election == Election::Preferred && !is_catching_up;
-        let is_demoted = |id| demoted.contains(&id) && !(is_catching_up && id == leader);
-        let is_passed_over = |id| target.election != Election::Unclean && self.is_passed_over(id);
-        change.elect(prefers_first, is_available, is_demoted, is_passed_over);
+        // The leader keeps the partition while a new member of the ISR catches up.
+        if is_catching_up && matches!(reason, Reason::Rebalance | Reason::Plan | Reason::Preferred)
+        {
+            reason = Reason::CLEAN;
+        }
+        let choice = change.elect(reason, &self.removals.broken_links, |id| {
+            let standing = self.replica(id).standing;
+            let is_demoted = standing.is_demoted && !(is_catching_up && id == leader);
+            Standing { is_available: is_available(id), is_demoted, ..standing }
+        });
 
         let version = self.turn.metadata_version();
-        let mut record = change.to_record(version);
+        let mut record = change.to_record();
         let replicas = &change.assignment.replicas;
         let is_renamed = |id| self.is_renamed(id, || recorded(id));
         if version.supports_directories()
@@ -278,24 +288,26 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
                 record.directories = Some(directories.collect());
             }
         }
-        if record == PartitionChangeRecord::default() {
-            return None;
+        let starts_epoch = change.starts_epoch(choice, version);
+        if !starts_epoch && record == PartitionChangeRecord::default() {
+            return choice;
         }
-        if change.is_unclean {
+        if choice.is_unclean() {
             warn!(
                 topic = ?self.topic_name(id.topic),
                 partition = id.index,
-                leader = change.leader,
+                leader = choice.leader(),
                 "unclean leader election: the new leader may lack acknowledged messages"
             );
         }
         self.deferred.extend(defers.then_some(id));
         (record.topic_id, record.partition_id) = (id.topic, id.index);
-        self.records.push(MetadataRecord::PartitionChange(record));
-        match self.records.last() {
-            Some(MetadataRecord::PartitionChange(record)) => Some(record),
-            _ => None,
+        if starts_epoch {
+            self.records.push_election(record, choice);
+        } else {
+            self.records.push(MetadataRecord::PartitionChange(record));
         }
+        choice
     }
 
     /// Returns a partition that would be below a floor without a broker. It visits all partitions
@@ -351,24 +363,10 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         self.rules(partition.id().topic).min_isr.min(partition.replicas().len())
     }
 
-    /// Whether a broker's condition makes it the last choice as a new leader.
-    pub(super) fn is_passed_over(&self, broker: i32) -> bool {
-        self.removals.passed_over.contains(&broker)
-    }
-
     /// Whether a broker is being fenced in a later batch than these records.
     fn awaits_fencing(&self, id: i32) -> bool {
         self.fenced != Some(id)
             && self.broker(id).is_some_and(|it| self.removals.awaits_fencing(it))
-    }
-
-    /// Counts the partitions that a broker leads although another in-sync replica, which is not
-    /// demoted, could.
-    pub(crate) fn movable_leaderships(&self, broker: i32) -> usize {
-        let partitions = self.turn.latest().partitions_in(PartitionSet::Isr(broker), None);
-        let can_move =
-            |it| self.others_in_sync(it, broker).any(|id| !self.removals.demoted.contains(&id));
-        partitions.filter(|&it| it.leader() == broker && can_move(it)).count()
     }
 
     fn others_in_sync(&self, partition: Partition<'_>, broker: i32) -> impl Iterator<Item = i32> {
@@ -394,7 +392,7 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
 
     #[inline]
     fn is_active(&self, broker: i32) -> bool {
-        self.unfenced == Some(broker) || self.replica(broker).is_active
+        self.unfenced == Some(broker) || self.replica(broker).standing.is_available
     }
 
     /// Whether a broker's copy of a log in this directory is known to be out of reach: the
@@ -451,7 +449,10 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         Replica {
             id,
             broker,
-            is_active: broker.is_some_and(|broker| self.removals.is_active(broker)),
+            standing: Standing {
+                is_available: broker.is_some_and(|broker| self.removals.is_active(broker)),
+                ..self.removals.standing(id)
+            },
             is_unregistering: self.removals.is_unregistering(id),
             has_failed_directories: self.removals.has_failed_directories(id),
             renames_directories: broker

@@ -56,6 +56,7 @@ impl Active {
         self.brokers.on_tick(turn, &|turn, brokers| health.rank(turn, brokers));
         self.balancer.on_tick(turn, &mut self.brokers, health, helpers);
         self.tokens.on_tick(turn);
+        health.links.store(turn);
         if self.next_no_op.is_some_and(|due| due <= turn.now()) {
             // KIP-835: regular records let every node measure its metadata lag.
             self.next_no_op = next_no_op(turn);

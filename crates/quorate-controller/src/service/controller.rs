@@ -18,7 +18,8 @@ use crate::configs;
 use crate::configs::connection_limits::ConnectionLimits;
 use crate::controllers::Registrar;
 use crate::features::{self, UnsupportedLevel};
-use crate::health::Health;
+use crate::health::links::BrokenLinks;
+use crate::health::{Health, Judge};
 use crate::moves::Helpers;
 use crate::partitions::FalseClaims;
 use crate::security::credentials::CredentialView;
@@ -271,6 +272,12 @@ impl Controller {
             _ => None,
         };
         incidents.observe(now, &self.config, self.image.latest(), counts, brokers);
+        let health = &mut self.state.health;
+        if let Some(counts) = health.census.counts.as_ref().filter(|_| is_current) {
+            let judge = Judge::new(now, &self.config, self.image.latest(), health, brokers);
+            health.links = health.links.next(&judge, counts);
+            health.census.watch(&health.links);
+        }
     }
 
     fn registration_deadline(&self) -> Option<Instant> {
@@ -313,7 +320,7 @@ impl StateMachine for Controller {
 
     fn load(&mut self, snapshot: &mut SnapshotReader<'_>) {
         let id = snapshot.id();
-        self.state.health.census.restart();
+        self.state.health.restart_passes();
         // A noted replica may have been in sync in the records that the snapshot replaces.
         self.activation.false_claims = FalseClaims::default();
         let result = self.image.load(id, snapshot.map(Ok::<_, ApplyError>));
@@ -352,7 +359,7 @@ impl StateMachine for Controller {
         }
         self.leadership = leadership.clone();
         self.image.rollback();
-        self.state.health.census.restart();
+        self.state.health.restart_passes();
         self.requests.abandon();
         if !self.follows_replicas() {
             // At the next activation, these would hide all that has happened in between.
@@ -415,10 +422,12 @@ impl Service for Controller {
                 info!(end = %committed, "the activation records are committed");
             }
             state.role = activation.finish(turn);
+            state.health.links = BrokenLinks::inherit(turn);
+            state.health.census.watch(&state.health.links);
             (self.on_active)(self.leadership.epoch);
         } else if has_failed {
             state.role = activation.finish(turn);
-            state.health.census.restart();
+            state.health.restart_passes();
             turn.requests.abandon();
         }
         turn.requests.fail_abandoned(turn.cx);
@@ -449,10 +458,11 @@ impl Service for Controller {
                 }
                 state.role.on_tick(turn, &state.health, helpers);
                 if should_count {
-                    for waiter in state.health.census.step(turn) {
-                        describe_brokers::respond(state, turn, waiter);
+                    for waiter in state.health.census.step(turn, &state.health.links) {
+                        describe_brokers::on_counted(state, turn, waiter);
                     }
                 }
+                describe_brokers::step_forecast(state, turn);
             }
             ServiceEvent::Wake => {
                 if let Role::Active(active) = &mut state.role {
@@ -471,6 +481,7 @@ impl Service for Controller {
             || self.has_failed_while_active()
             || self.state.role.can_finish_activation(self.committed_end())
             || self.requests.has_abandoned()
+            || self.state.health.forecast.is_busy()
         {
             return Some(Instant::default());
         }

@@ -4,16 +4,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_driver::service::ServiceRequest;
+use quorate_maintenance::links::Link;
 use quorate_wire::message::{
-    DescribeBrokersRequest, DescribeBrokersResponse, DescribedBroker, DescribedFencing,
+    BrokenLink, DescribeBrokersRequest, DescribeBrokersResponse, DescribedBroker, DescribedFencing,
+    KeptLeaderships,
 };
 
 use super::active::Active;
 use super::overview::BrokerOverview;
 use crate::brokers::{EarlyFencing, Evidence};
+use crate::configs;
 use crate::health::census::{Census, Waiter};
-use crate::health::{Health, format_partitions};
-use crate::partitions::Updater;
+use crate::health::{Health, Judge, format_partitions};
 use crate::service::State;
 use crate::turn::Turn;
 use crate::turn::bounds::count;
@@ -23,6 +25,8 @@ use crate::turn::request::Reply;
 /// The size limit of a request, which has one number.
 pub(crate) const MAX_REQUEST_BYTES: usize = 64 << 10;
 const MAX_BROKERS: usize = 10_000;
+/// The most reasons why one demoted broker keeps leaderships.
+const MAX_SUCCESSORS: usize = 10;
 
 /// Handles DescribeBrokers. The response waits for the commit, so that a tool never takes an
 /// uncommitted change of a leader for done.
@@ -32,13 +36,37 @@ pub(crate) fn handle(state: &mut State, turn: &mut Turn<'_, '_>, reply: Reply) {
         Err(error) => return reply.reject_malformed(turn, &error),
     };
     if state.role.active(turn).is_err() || state.health.census.is_current(turn.latest()) {
-        return respond(state, turn, (reply, request.broker_id));
+        return on_counted(state, turn, (reply, request.broker_id));
     }
     turn.requests.open.insert(reply.id, reply.clone());
     state.health.census.enqueue((reply, request.broker_id));
 }
 
-pub(crate) fn respond(state: &mut State, turn: &mut Turn<'_, '_>, (reply, only): Waiter) {
+/// Responds once the forecast is current too. It needs the conditions, and so the census.
+pub(crate) fn on_counted(state: &mut State, turn: &mut Turn<'_, '_>, waiter: Waiter) {
+    let Ok(active) = state.role.active(turn) else { return respond(state, turn, waiter) };
+    let outlook = state.health.judge(turn, &active.brokers).outlook();
+    if state.health.forecast.is_current(turn.latest(), &outlook) {
+        return respond(state, turn, waiter);
+    }
+    turn.requests.open.insert(waiter.0.id, waiter.0.clone());
+    state.health.forecast.enqueue(waiter);
+}
+
+/// Runs one step of the forecast, if a request waits for it.
+pub(crate) fn step_forecast(state: &mut State, turn: &mut Turn<'_, '_>) {
+    if state.health.forecast.is_waiting() {
+        let brokers = state.role.active(turn).ok().map(|active| &active.brokers);
+        let judge = Judge::new(turn.now(), turn.config, turn.latest(), &state.health, brokers);
+        let outlook = judge.outlook();
+        state.health.forecast.begin(turn.latest(), outlook);
+    }
+    for waiter in state.health.forecast.step(turn) {
+        respond(state, turn, waiter);
+    }
+}
+
+fn respond(state: &mut State, turn: &mut Turn<'_, '_>, (reply, only): Waiter) {
     turn.requests.open.remove(&reply.id);
     let response = match state.role.active(turn) {
         Ok(active) => describe(active, &state.health, turn, only),
@@ -84,13 +112,17 @@ fn describe(
     response.broker_count = count(latest.brokers().count());
     for (registered, condition) in selected {
         let view = BrokerOverview::new(&judge, Some(active), registered, condition);
-        response.brokers.push(broker(active, &health.census, turn, &view));
+        response.brokers.push(broker(health, &judge, &view));
     }
+    let link = |Link { leader, follower }| BrokenLink { leader, follower, ..Default::default() };
+    response.broken_links = Some(health.links.iter().map(link).collect());
+    response.own_min_isr = configs::files(turn).controller.map_or(-1, count);
     let early = &config.early_fencing;
     let relies_on_suspicion = early.is_enabled && early.silence_timeout.is_some();
     for broker in &mut response.brokers {
         if relies_on_suspicion
-            && let Some(name) = broker.critical.as_ref().and_then(|it| it.examples.first())
+            && let Some(own) = health.census.broker(broker.broker_id)
+            && let Some(name) = own.at_minimum.examples.first()
         {
             broker.needed_by.clone_from(name);
             break;
@@ -118,12 +150,8 @@ fn describe_wait_for_sessions(turn: &Turn<'_, '_>, census: &Census) -> Option<St
     ))
 }
 
-fn broker(
-    active: &Active,
-    census: &Census,
-    turn: &Turn<'_, '_>,
-    view: &BrokerOverview,
-) -> DescribedBroker {
+fn broker(health: &Health, judge: &Judge<'_>, view: &BrokerOverview) -> DescribedBroker {
+    let forecast = health.forecast.broker(view.id);
     let mut described = DescribedBroker {
         broker_id: view.id,
         is_fenced: view.is_fenced,
@@ -131,19 +159,24 @@ fn broker(
         is_demoted: view.is_demoted,
         is_probed: view.is_probed,
         leaderships: count(view.led_partitions),
-        critical: census.broker(view.id).map(|it| it.critical.clone()),
+        critical: Some(forecast.map(|own| own.critical.clone()).unwrap_or_default()),
         replicas: view.replicas.map_or(-1, count),
         condition: view.condition.name().to_owned(),
         is_draining: view.is_draining,
         ..Default::default()
     };
     // The overview has only the beginning of a long rack.
-    let rack = turn.latest().broker(view.id).and_then(|broker| broker.rack());
+    let rack = judge.latest.broker(view.id).and_then(|broker| broker.rack());
     described.rack = rack.unwrap_or_default().to_owned();
-    // This visits each of the broker's partitions.
-    if view.is_demoted && view.led_partitions > 0 {
-        let movable = Updater::new(turn, active.brokers.removals()).movable_leaderships(view.id);
-        described.movable_leaderships = count(movable);
+    described.movable_leaderships = count(forecast.map_or(0, |own| own.movable));
+    for (hindrance, partitions) in
+        forecast.iter().flat_map(|own| own.kept.values()).take(MAX_SUCCESSORS)
+    {
+        described.kept.push(KeptLeaderships {
+            reason: hindrance.to_string(),
+            partitions: partitions.clone(),
+            ..Default::default()
+        });
     }
     described.early_fencing = view.early_fencing.map(fencing);
     described

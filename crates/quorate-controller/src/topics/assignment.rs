@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use quorate_maintenance::leaders::{Candidates, Reason, Standing, choose};
+use quorate_maintenance::links::Failures;
 use quorate_maintenance::replicas::is_cordoned;
 use quorate_wire::Uuid;
 use quorate_wire::message::{CreatableTopic, CreatePartitionsTopic};
@@ -30,7 +32,10 @@ pub(super) struct Layout<'a> {
 pub(crate) struct Assigner {
     /// Sorted by id.
     brokers: Vec<Registered>,
-    demoted: Vec<i32>,
+    /// The rank of each broker, by id. It is empty unless one is demoted, since nothing else moves
+    /// the leadership of a new partition.
+    standings: BTreeMap<i32, Standing>,
+    broken_links: Failures,
     has_directories: bool,
     placer: Placer,
     /// The last partition, whose lists the next one reuses.
@@ -75,12 +80,15 @@ impl Assigner {
         }
         let partition =
             PartitionRecord { leader_epoch: 0, partition_epoch: 0, ..Default::default() };
+        let removals = state.removals();
+        let mut standings = BTreeMap::new();
+        if !removals.demoted.is_empty() {
+            standings
+                .extend(brokers.iter().map(|broker| (broker.id, removals.standing(broker.id))));
+        }
         Assigner {
-            demoted: brokers
-                .iter()
-                .map(|it| it.id)
-                .filter(|&id| state.removals().demoted.contains(&id))
-                .collect(),
+            standings,
+            broken_links: removals.broken_links.clone(),
             brokers,
             has_directories: turn.metadata_version().supports_directories(),
             placer: Placer::new(candidates.into_iter(), seed),
@@ -152,8 +160,14 @@ impl Assigner {
                     }
                 }
                 (record.topic_id, record.partition_id) = (topic_id, index);
-                let promoted = record.isr.iter().find(|id| !self.demoted.contains(id));
-                record.leader = *promoted.unwrap_or(&record.isr[0]);
+                // Kafka's choice counts as the leader so far. The ISR has only active brokers.
+                let PartitionRecord { replicas, isr, .. } = &*record;
+                let candidates =
+                    Candidates { replicas, isr, elr: &[], last_known: &[], leader: isr[0] };
+                let standing =
+                    |id| self.standings.get(&id).copied().unwrap_or(Standing::of_kafka(true));
+                record.leader =
+                    choose(Reason::CLEAN, candidates, &self.broken_links, standing).leader();
             }
             sink(&self.partition)?;
         }

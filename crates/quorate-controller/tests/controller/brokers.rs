@@ -13,6 +13,7 @@ mod eligibility;
 mod heartbeats;
 mod impaired;
 mod inherited;
+mod knowledge;
 pub(crate) mod moves;
 mod outages;
 mod overview;

@@ -81,7 +81,14 @@ fn enabling_the_elr_gives_all_brokers_the_same_min_isr() {
     const KEY: &str = "min.insync.replicas";
     let mut h = Harness::with(&[(METADATA, 22)], |config| assert!(config.set(KEY, "2").unwrap()));
     h.inherit(&[broker_config("7", KEY, Some("3")), broker_config("8", "other", Some("3"))]);
+    crate::logs::capture();
+    crate::logs::take_audit();
     accepts(&mut h, 1, &[(ELR, 1), (METADATA, 23)]);
+    let (audit, warnings) = (crate::logs::take_audit(), crate::logs::take());
+    for line in [r#"broker="" key="min.insync.replicas" value="2""#, "deleting a broker config"] {
+        assert!(audit.contains(line), "{audit}");
+    }
+    assert!(warnings.contains("overrides the brokers' files") && warnings.contains("previous=3"));
     assert_eq!(
         ["", "7"].map(|id| h.state().config(4, id, KEY).map(str::to_owned)),
         [Some("2".into()), None]
@@ -194,4 +201,25 @@ fn other_features_are_written_only_after_the_raft_layer_has_upgraded() {
         assert_eq!(relay(&mut h, &request, raft).error_code, code);
     }
     assert_eq!(take_types(&mut h), ["FeatureLevel"]);
+}
+
+#[test]
+fn a_higher_min_isr_in_the_brokers_files_is_found_before_and_after_the_upgrade() {
+    use quorate_maintenance::min_isr::{Files, KEY, Lowered, lowered};
+    let mut h = at(22);
+    let range = |(name, levels): (&str, std::ops::RangeInclusive<i16>)| RegisteredFeature {
+        name: name.into(),
+        min_supported_version: *levels.start(),
+        max_supported_version: *levels.end(),
+        ..Default::default()
+    };
+    let features = quorate_metadata::features::supported_ranges().map(range).collect();
+    add_brokers(&mut h, [RegisterBrokerRecord { features, ..broker(1) }]);
+    let check = |h: &Harness, brokers| lowered(&h.state(), Files { brokers, controller: Some(1) });
+    assert_eq!([check(&h, None), check(&h, Some(1))], [None, None]);
+    assert_eq!(check(&h, Some(2)), Some(Lowered::ByUpgrade(1)));
+    accepts(&mut h, 1, &[(ELR, 1), (METADATA, 23)]);
+    assert_eq!(check(&h, Some(2)), Some(Lowered::Now(1)));
+    h.inherit(&[broker_config("", KEY, Some("2"))]);
+    assert_eq!(check(&h, Some(2)), None);
 }

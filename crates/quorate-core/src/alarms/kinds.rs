@@ -343,4 +343,14 @@ kinds! {
     /// An application's database may have had rows of its own when its node joined.
     UnverifiedState = "unverified-state"
         [Warning, Counts, Ready, Library, Warnings, IN_APPLICATION],
+    /// A broker is down, and healing has left it without replicas.
+    HealedBroker = "healed-broker"
+        [Warning, Counts, Ready, Own, Warnings, Rule("QuorateFinding")],
+    /// The brokers' files have a higher minimum ISR than the one that applies, or would after an
+    /// upgrade.
+    LoweredMinIsr = "lowered-min-isr"
+        [Warning, Counts, Ready, Never, Neither, NEEDS_COMPARISON],
+    /// A controller runs without a vote, although the quorum would tolerate one more failure with it.
+    UnusedController = "unused-controller"
+        [Warning, Counts, Ready, Never, Neither, CHOSEN],
 }

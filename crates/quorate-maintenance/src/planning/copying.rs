@@ -24,6 +24,9 @@ const LOOKAHEAD_SECONDS: u64 = 900;
 pub enum Obstacle {
     /// The replica or its new directory no longer exists.
     Gone,
+    /// The new directory has failed during the copy. The broker then leaves the partition's
+    /// retention off, in every release of Kafka (KAFKA-15082).
+    LostTarget,
     /// A plan of moves needs the free space.
     Plan,
     /// The new directory cannot take the replica as it is now.
@@ -49,6 +52,7 @@ impl fmt::Display for Obstacle {
                               would fill a directory";
         f.write_str(match self {
             Obstacle::Gone => "the replica or its new directory is gone",
+            Obstacle::LostTarget => "its new directory has failed during the copy",
             Obstacle::Plan => "a plan of moves has started",
             Obstacle::NoSpace => "the directory has too little space",
             Obstacle::Growth { sufficient_rate: Some(rate) } => {
@@ -124,12 +128,19 @@ pub struct Progress {
     advanced_at: Duration,
     /// The time and the gap at which the copy was first seen.
     first: Option<(Duration, u64)>,
+    /// Whether the broker may have begun the copy.
+    has_started: bool,
 }
 
 impl Progress {
-    /// Begins to watch a move, or does so again after its broker was away.
+    /// Begins to watch a move.
     pub fn new(now: Duration) -> Progress {
-        Progress { least_gap: u64::MAX, advanced_at: now, first: None }
+        Progress { least_gap: u64::MAX, advanced_at: now, first: None, has_started: false }
+    }
+
+    /// Begins the measurements again, because the broker is away.
+    pub fn interrupt(&mut self, now: Duration) {
+        *self = Progress { has_started: self.has_started, ..Progress::new(now) };
     }
 
     /// Derives the next step from the broker's state, which a restart may have reset.
@@ -142,8 +153,15 @@ impl Progress {
         has_plan: bool,
     ) -> Step {
         let to = disks.directories.iter().position(|directory| directory.path == shift.to);
-        let (Some(to), Some(current)) = (to, disks.replica(&shift.name.0, shift.name.1)) else {
+        let Some(current) = disks.replica(&shift.name.0, shift.name.1) else {
             return Step::Skip(Obstacle::Gone);
+        };
+        let Some(to) = to else {
+            return Step::Skip(if self.has_started {
+                Obstacle::LostTarget
+            } else {
+                Obstacle::Gone
+            });
         };
         let from = current.directory;
         if from == to {
@@ -155,11 +173,15 @@ impl Progress {
             return match check_start(disks, [from, to], current.size, writes, rate) {
                 _ if has_plan => Step::Skip(Obstacle::Plan),
                 Ok(()) if has_waited => Step::Skip(Obstacle::NotStarted),
-                Ok(()) => Step::Start(to),
+                Ok(()) => {
+                    self.has_started = true;
+                    Step::Start(to)
+                }
                 Err(obstacle) if has_waited => Step::Skip(obstacle),
                 Err(_) => Step::Wait,
             };
         };
+        self.has_started = true;
         let gap = current.size.saturating_sub(future.size);
         if gap < self.least_gap {
             self.least_gap = gap;
@@ -278,5 +300,19 @@ mod tests {
         };
         assert_eq!([step("0", true), step("1", true)], [Done, Skip(Plan)]);
         assert_eq!(step("2", false), Skip(Gone));
+    }
+
+    #[test]
+    fn the_loss_of_a_target_differs_once_the_copy_has_started() {
+        let mut failed = disks([0, 100_000], None);
+        failed.directories.pop();
+        for copied in [None, Some(10)] {
+            let now = Duration::ZERO;
+            let mut progress = Progress::new(now);
+            assert_eq!(progress.step(now, &failed, &shift(0), 1 << 20, false), Skip(Gone));
+            progress.step(now, &disks([0, 100_000], copied), &shift(0), 1 << 20, false);
+            progress.interrupt(now);
+            assert_eq!(progress.step(now, &failed, &shift(0), 1 << 20, false), Skip(LostTarget));
+        }
     }
 }

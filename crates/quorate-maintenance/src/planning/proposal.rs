@@ -7,16 +7,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_balance::{BrokerState, Layout, Plan};
 use quorate_core::wording::join_ids;
 use quorate_metadata::{Metadata, NO_LEADER};
+use quorate_wire::message::DescribeBrokersResponse;
 
 use super::{Task, partition_name, risks};
 use crate::Refusal;
+use crate::condition::Permission;
 use crate::flags::is_demoted;
-use crate::plans::{Placements, Sizes, StoredPlan, arrivals, hold};
-use crate::unfit::Unfit;
+use crate::leaders::Reason;
+use crate::min_isr::Files;
+use crate::outlook::Outlook;
+use crate::plans::{Hold, Placements, Sizes, StoredPlan, arrivals, hold};
 
-/// The step that makes the preferred replicas the leaders.
-pub const ELECT: &str =
-    "run `kafka-leader-election.sh --election-type preferred --all-topic-partitions`";
+/// The step that makes the preferred replicas the leaders. It overrules the brokers' conditions.
+pub const ELECT: &str = "run `kafka-leader-election.sh --election-type preferred \
+                         --all-topic-partitions` while `quorate doctor` names no broker";
 
 /// The operator's task and its options.
 #[derive(Clone, Copy, Debug)]
@@ -42,8 +46,8 @@ pub struct Request<'a> {
 pub struct Evidence<'a> {
     /// The committed metadata.
     pub metadata: &'a Metadata,
-    /// The running brokers that may receive no replicas.
-    pub unfit: Unfit,
+    /// The active controller's view of the brokers. A Java controller has none.
+    pub view: Option<&'a DescribeBrokersResponse>,
     /// The brokers' disks. Without them, the plan is by counts.
     pub disks: Option<&'a Findings>,
 }
@@ -76,6 +80,8 @@ pub struct Draft {
     pub plan: Plan,
     /// The log directories that the receivers must be told before the plan is stored.
     pub placements: Placements,
+    /// The number of moves that would have to wait, and the reason of the first.
+    pub held: Option<(usize, Hold)>,
 }
 
 /// The result of [`propose`].
@@ -93,15 +99,22 @@ pub fn propose(
     evidence: Evidence<'_>,
     warnings: &mut Vec<String>,
 ) -> Result<Proposal, Refusal> {
-    let Evidence { metadata, mut unfit, disks } = evidence;
+    let Evidence { metadata, view, disks } = evidence;
     let task = request.task;
+    let outlook = Outlook::of_view(metadata, view);
     // A drain is how an operator gets rid of an unfit broker.
-    unfit.ignore(task.drained());
-    let mut held = unfit.ids();
+    let unfit = outlook.lacking(Permission::Receive);
+    let unfit = Vec::from_iter(unfit.filter(|(id, _)| !task.drained().contains(id)));
+    let mut held = Vec::from_iter(unfit.iter().map(|(id, _)| *id));
     held.extend(disks.iter().flat_map(|disks| disks.sizes.unread(metadata)));
-    let (mut layout, about_selection) = task.layout(metadata, request.min_isr, &held)?;
+    let files = Files::of_view(request.min_isr, view);
+    let (mut layout, about_selection) = task.layout(metadata, files, &held)?;
     warnings.extend(about_selection);
-    warnings.extend(unfit.warnings("neither gains nor loses replicas"));
+    for (id, condition) in unfit {
+        let phrase = condition.phrase();
+        warnings.push(format!("broker {id} {phrase}, so it neither gains nor loses replicas"));
+    }
+    warnings.extend(outlook.not_checked());
     layout.traffic = request.traffic;
     if let Some(topics) = request.topics {
         pin_other_topics(&mut layout, topics);
@@ -113,13 +126,19 @@ pub fn propose(
                 .to_owned(),
         ),
     }
-    warnings.extend(due_elections(metadata));
+    warnings.extend(due_elections(metadata, &outlook));
 
     let unread = Findings::default();
     let disks = disks.unwrap_or(&unread);
     warnings.extend(spare_demoted(metadata, task, &disks.sizes, &mut layout));
-    let draft = Draft::new(layout, disks, request.rate, warnings)?;
-    let stored = draft.check(request).map(|()| draft.to_stored(metadata, request));
+    let mut draft = Draft::new(layout, disks, request.rate, warnings)?;
+    let stored = draft.to_stored(metadata, request);
+    draft.held = held_moves(metadata, &outlook, &stored);
+    if let Some((count, hold)) = draft.held {
+        let all = stored.moves.len();
+        warnings.push(format!("{count} of {all} moves must wait; for the first, {hold}"));
+    }
+    let stored = draft.check(request).map(|()| stored);
     Ok(Proposal { draft, stored })
 }
 
@@ -150,7 +169,7 @@ impl Draft {
             refusal.next("the brokers whose disks cannot be read count as held; see above")
         })?;
         warnings.extend(risks::warnings(&layout, &plan, &placements));
-        let draft = Draft { layout, plan, placements };
+        let draft = Draft { layout, plan, placements, held: None };
         warnings.extend(draft.too_busy(rate));
         Ok(draft)
     }
@@ -246,23 +265,44 @@ fn spare_demoted(
     ))
 }
 
+fn held_moves(metadata: &Metadata, outlook: &Outlook, plan: &StoredPlan) -> Option<(usize, Hold)> {
+    let mut holds = plan
+        .moves
+        .iter()
+        .filter_map(|planned| planned.hold(metadata, outlook, metadata.partition(planned.id)?));
+    let first = holds.next()?;
+    Some((1 + holds.count(), first))
+}
+
 /// Explains why the preview's leaders, which are the preferred ones, differ from the current ones.
-fn due_elections(metadata: &Metadata) -> Option<String> {
-    let due = metadata.partitions(None).filter(|partition| {
-        let Some(preferred) = partition.replicas().first() else { return false };
-        ![*preferred, NO_LEADER].contains(&partition.leader())
-            && partition.isr().contains(preferred)
-            && !is_demoted(metadata, *preferred)
-    });
-    let due = due.count();
+fn due_elections(metadata: &Metadata, outlook: &Outlook) -> Option<String> {
+    let mut due = 0;
+    let mut is_tool_harmless = true;
+    for partition in metadata.partitions(None) {
+        let preferred = partition.replicas().first().copied().unwrap_or(NO_LEADER);
+        if [preferred, NO_LEADER].contains(&partition.leader()) {
+            continue;
+        }
+        let wins = |reason| outlook.predict(reason, partition, &[]).leader() == preferred;
+        due += usize::from(wins(Reason::Rebalance));
+        if wins(Reason::Preferred) {
+            let members = partition.isr().iter().copied();
+            let hindrance = outlook.hindrance(preferred, members, Permission::Stay);
+            is_tool_harmless &= wins(Reason::Plan) && hindrance.is_none();
+        }
+    }
     if due == 0 {
         return None;
     }
-    Some(format!(
+    let mut warning = format!(
         "Leaders counts the preferred leaders, and their election is due in {}; wait for \
-         auto.leader.rebalance.enable, or {ELECT}",
+         auto.leader.rebalance.enable",
         partitions(due)
-    ))
+    );
+    if is_tool_harmless {
+        warning += &format!(", or {ELECT}");
+    }
+    Some(warning)
 }
 
 fn partitions(count: usize) -> String {

@@ -13,6 +13,7 @@ use crate::replicas::is_replica_lost;
 const DISPLACED: &str = "quorate.heal.displaced";
 const RESUME: &str = "quorate.heal.resume";
 const DECLINED: &str = "quorate.heal.declined";
+const HEALED: &str = "quorate.heal.healed";
 const MAX_DISPLACED: usize = 4;
 /// Keeps a list within the length of a config.
 const MAX_BROKERS: usize = 2000;
@@ -35,6 +36,9 @@ pub struct Memory {
     pub resume: Option<Drain>,
     /// The brokers whose healing an operator has stopped, until they work again.
     pub declined: BTreeSet<i32>,
+    /// The dead brokers whose replicas healing has begun to rebuild, until they work again or an
+    /// operator retires them. Once they are empty, nothing else tells them from retired brokers.
+    pub healed: BTreeSet<i32>,
 }
 
 impl Memory {
@@ -56,6 +60,7 @@ impl Memory {
             displaced: displaced.map(|(kind, id)| (Kind::from_name(kind), id.to_owned())).collect(),
             resume,
             declined: ids(get(DECLINED)),
+            healed: ids(get(HEALED)),
         }
     }
 
@@ -74,6 +79,7 @@ impl Memory {
             (DISPLACED, Vec::from_iter(labels).join(",")),
             (RESUME, resume.unwrap_or_default()),
             (DECLINED, join(&self.declined)),
+            (HEALED, join(&self.healed)),
         ];
         let changed = all.into_iter().filter(|(key, new)| {
             metadata.config(BROKER_RESOURCE, "", key).unwrap_or_default() != new

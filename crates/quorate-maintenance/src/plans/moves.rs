@@ -2,7 +2,12 @@
 
 use std::fmt;
 
-use quorate_metadata::{Partition, PartitionId};
+use quorate_metadata::{Metadata, Partition, PartitionId};
+
+use crate::condition::{Condition, Permission};
+use crate::links::Link;
+use crate::outlook::{Hindrance, Outlook};
+use crate::replicas::is_replica_lost;
 
 const MAX_REPLICAS: usize = 100;
 /// Keeps every sum of sizes far from overflow.
@@ -38,6 +43,24 @@ pub enum Stage {
     Deleted,
     /// A client has given the partition other replicas.
     Changed,
+}
+
+/// The reason why a move waits for a replica that it does not move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hold {
+    /// The replica on this broker is out of sync.
+    Lagging(i32),
+    /// The move would stop the writes.
+    Hindered(Hindrance),
+}
+
+impl fmt::Display for Hold {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Hold::Lagging(id) => write!(f, "the replica on broker {id} is out of sync"),
+            Hold::Hindered(hindrance) => hindrance.fmt(f),
+        }
+    }
 }
 
 impl Move {
@@ -77,6 +100,79 @@ impl Move {
             }
             _ => Stage::Changed,
         }
+    }
+
+    /// Returns what keeps the move from starting or, if it runs, from ending, apart from its
+    /// receivers. The executor waits by this rule, and the preview counts by it.
+    pub fn hold(
+        &self,
+        metadata: &Metadata,
+        outlook: &Outlook,
+        partition: Partition<'_>,
+    ) -> Option<Hold> {
+        let has_started = partition.is_reassigning();
+        let lags = |id: i32| !partition.isr().contains(&id);
+        let restores_copy = self.donors().any(lags);
+        // A degraded partition gets extra load only from a move that adds an in-sync copy.
+        let adds_copy = restores_copy || self.to.len() > self.from.len();
+        let only_reorders = self.starts_from(&self.to);
+        let is_optional = !(has_started || adds_copy || only_reorders);
+        let lowers_factor = self.to.len() < self.from.len();
+        // Waiting does not bring a failed directory back.
+        let is_lost =
+            |id: i32| metadata.broker(id).is_some() && is_replica_lost(metadata, partition, id);
+        let is_needed = |id: i32| lowers_factor || (is_optional && !is_lost(id));
+        let mut staying = self.from.iter().copied().filter(|id| self.to.contains(id));
+        if let Some(id) = staying.find(|id| lags(*id) && is_needed(*id)) {
+            return Some(Hold::Lagging(id));
+        }
+        let leader = partition.leader();
+        let mut copies = self.receivers().map(|follower| Link { leader, follower });
+        let hindrance = if has_started || restores_copy {
+            // Such a move waits only for what keeps it from ever ending.
+            let stall =
+                outlook.condition(leader).filter(|own| has_started && *own == Condition::Stalled);
+            let link = copies.find(|link| outlook.has_failed(*link)).map(Hindrance::Link);
+            link.or(stall.map(|condition| Hindrance::Condition(leader, condition)))
+        } else if only_reorders {
+            outlook.broken_link(self.to[0], self.to.iter().copied()).map(Hindrance::Link)
+        } else {
+            self.hindrance(outlook, partition)
+        };
+        hindrance.map(Hold::Hindered)
+    }
+
+    /// Returns why the new replicas, or the new leader epoch, would stop the writes.
+    fn hindrance(&self, outlook: &Outlook, partition: Partition<'_>) -> Option<Hindrance> {
+        let lacks = |id: i32, permission| {
+            let condition = outlook.condition(id)?;
+            (!condition.permits(permission)).then_some(Hindrance::Condition(id, condition))
+        };
+        let staying = || self.to.iter().copied().filter(|id| partition.isr().contains(id));
+        if let Some(stalled) = staying().find_map(|id| lacks(id, Permission::Stay)) {
+            return Some(stalled);
+        }
+        let leader = partition.leader();
+        // An ISR can have an unreachable follower, as long as nobody writes to the partition.
+        let members = || staying().chain(self.receivers());
+        let mut copies = members().map(|follower| Link { leader, follower });
+        if let Some(link) = copies.find(|link| outlook.links().contains(*link)) {
+            return Some(Hindrance::Link(link));
+        }
+        let preferred = self.to[0];
+        if preferred == leader {
+            return None;
+        }
+        // The periodic rebalance elects the preferred leader, even if the plan does not.
+        if self.to.contains(&leader) {
+            return outlook.hindrance(preferred, members(), Permission::Stay);
+        }
+        // The leader leaves, so the election at the end must have a successor that works.
+        if members().all(|id| lacks(id, Permission::TakeOver).is_some()) {
+            return members().find_map(|id| lacks(id, Permission::TakeOver));
+        }
+        // Which of them that is depends on their conditions at that time.
+        members().find_map(|successor| outlook.hindrance(successor, members(), Permission::Stay))
     }
 
     /// Whether a cancellation restores the old replicas and their order. It must not drop a new

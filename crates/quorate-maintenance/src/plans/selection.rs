@@ -2,7 +2,9 @@
 //! use the same rules.
 
 use quorate_balance::{Layout, Partition};
-use quorate_metadata::{BROKER_RESOURCE, Metadata, TOPIC_RESOURCE};
+use quorate_metadata::Metadata;
+
+use crate::min_isr::{Files, MinIsrs};
 
 /// The selected partitions that need the operator's attention, as indexes into the layout.
 #[derive(Debug, Default)]
@@ -15,46 +17,28 @@ pub struct Selection {
     pub assumed: Vec<usize>,
 }
 
-/// Returns a partition's minimum ISR. Any replica can become the leader, so the highest value among
-/// their brokers decides. `in_file` returns the brokers' static value.
-pub fn min_isr(
-    metadata: &Metadata,
-    topic: &str,
-    replicas: &[i32],
-    mut in_file: impl FnMut() -> usize,
-) -> usize {
-    let get =
-        |kind, name: &str| metadata.config(kind, name, "min.insync.replicas")?.trim().parse().ok();
-    let of_broker = |id: &i32| {
-        get(BROKER_RESOURCE, &id.to_string())
-            .or_else(|| get(BROKER_RESOURCE, ""))
-            .unwrap_or_else(&mut in_file)
-    };
-    get(TOPIC_RESOURCE, topic).or_else(|| replicas.iter().map(of_broker).max()).unwrap_or(1).max(1)
-}
-
 impl Selection {
     /// Pins all partitions but those that have a replica on these brokers, and can move safely.
     pub fn for_drain(
         metadata: &Metadata,
         layout: &mut Layout,
         brokers: &[i32],
-        in_file: Option<usize>,
+        files: Files,
     ) -> Selection {
         layout.repair_only = true;
-        Selection::new(metadata, layout, in_file, |partition| {
+        Selection::new(metadata, layout, files, |partition| {
             partition.replicas.iter().any(|id| brokers.contains(id))
         })
     }
 
-    /// Pins all partitions but those that are selected, and can move safely. `in_file` is the
-    /// brokers' static `min.insync.replicas`.
+    /// Pins all partitions but those that are selected, and can move safely.
     pub fn new(
         metadata: &Metadata,
         layout: &mut Layout,
-        in_file: Option<usize>,
+        files: Files,
         is_selected: impl Fn(&Partition) -> bool,
     ) -> Selection {
+        let minimums = MinIsrs::new(metadata, files);
         let mut selection = Selection::default();
         for (index, partition) in layout.partitions.iter_mut().enumerate() {
             if !is_selected(partition) {
@@ -68,12 +52,9 @@ impl Selection {
             let old = partition.replicas.len();
             let new = layout.replication_factors.get(&*partition.topic).copied().unwrap_or(old);
             let factor = old.min(new);
-            let mut is_assumed = false;
-            let minimum = min_isr(metadata, &partition.topic, &partition.replicas, || {
-                is_assumed = in_file.is_none();
-                in_file.unwrap_or(1)
-            });
-            if is_assumed && factor < 3 {
+            let min_isr = minimums.of_replicas(&partition.topic, &partition.replicas);
+            let minimum = min_isr.at_least();
+            if !min_isr.is_known() && factor < 3 {
                 selection.assumed.push(index);
             }
             // Brokers count adding replicas when they cap the minimum, so writes would fail.

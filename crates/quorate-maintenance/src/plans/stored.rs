@@ -7,7 +7,7 @@ use quorate_metadata::{BROKER_RESOURCE, Metadata, PartitionId, TOPIC_RESOURCE};
 use quorate_wire::Uuid;
 use quorate_wire::metadata::ConfigRecord;
 
-use super::{Kind, MAX_SIZE, Memory, Move, Placement};
+use super::{Kind, LastPlan, MAX_SIZE, Memory, Move, Placement};
 
 /// Kafka's limit for the throttled replicas that a broker follows, in bytes per second.
 pub const RATE: &str = "follower.replication.throttled.rate";
@@ -222,7 +222,10 @@ impl StoredPlan {
         let default = |key: &str, value| config_record(BROKER_RESOURCE, "", key, Some(value));
         let chunks =
             chunks.into_iter().enumerate().map(|(n, it)| default(&format!("{CHUNK}{n:03}"), it));
-        chunks.chain([default(RATE, rate.to_string()), State::running(now_ms).record()]).collect()
+        let others = [default(RATE, rate.to_string()), State::running(now_ms).record()];
+        let replaces_last = !LastPlan::outlasts(self, metadata);
+        let forgetting = if replaces_last { LastPlan::forget(metadata) } else { None };
+        chunks.chain(others).chain(forgetting).collect()
     }
 
     /// The cluster default of [`RATE`].
@@ -350,6 +353,7 @@ impl StoredPlan {
         memory
             .changes(metadata)
             .into_iter()
+            .chain((!LastPlan::outlasts(self, metadata)).then(|| LastPlan::record(self, metadata)))
             .chain(rate)
             .chain(keys.map(|(key, _)| default(key, None)))
             .collect()

@@ -7,10 +7,15 @@ use quorate_metadata::Metadata;
 use quorate_wire::message::DescribeBrokersResponse;
 
 use super::{Impact, QuorumLoss};
-use crate::condition::Permission;
-use crate::unfit::Unfit;
+use crate::condition::{Condition, Permission};
+use crate::links::Link;
+use crate::min_isr::Files;
+use crate::outlook::Outlook;
 
-/// The time for which a broker that was silent counts as down, unless it registers again. After a
+/// The most links that get a warning each.
+const MAX_NAMED_LINKS: usize = 10;
+
+/// The time for which a broker counts as silent, unless it registers again. After a
 /// crash, its next process fetches while the old one is still in the ISRs. It is over two sessions.
 const DISTRUST: Duration = Duration::from_secs(20);
 
@@ -21,8 +26,11 @@ pub struct Question<'a> {
     pub ids: &'a [i32],
     /// Whether the operator waits until, where possible, two copies remain.
     pub waits: bool,
-    /// Whether the operator accepts what waiting cannot cure.
+    /// Whether the operator accepts what follows from the replication factors, the minimum ISRs and
+    /// the number of voters. Scripts always do, so this covers no fault.
     pub accepts_unavoidable: bool,
+    /// The brokers whose lost copies the operator accepts.
+    pub accepts_lost: &'a [i32],
     /// The minimum ISR in the brokers' files, if it is known.
     pub min_isr: Option<usize>,
 }
@@ -64,7 +72,9 @@ pub struct Examination {
     pub decision: Decision,
     /// The brokers whose next heartbeats could improve the decision.
     pub undecided: Vec<i32>,
-    /// One line for each running broker that does not count as a copy.
+    /// The brokers whose lost copies matter, and have not been accepted.
+    pub unaccepted: Vec<i32>,
+    /// One line for each running broker that does not count as a copy, and for each broken link.
     pub warnings: Vec<String>,
     /// The next step, if the decision is to wait, but waiting may not be enough.
     pub advice: Option<String>,
@@ -82,7 +92,7 @@ impl Silences {
         }
     }
 
-    /// Returns the brokers that still count as down.
+    /// Returns the brokers that still count as silent.
     pub fn distrusted(&mut self, now: Duration, metadata: &Metadata) -> Vec<i32> {
         self.0.retain(|(id, epoch), silent_at| {
             let is_same = metadata.broker(*id).is_some_and(|broker| broker.epoch() == *epoch);
@@ -95,30 +105,19 @@ impl Silences {
 /// Decides whether brokers can stop.
 pub fn examine(question: &Question<'_>, evidence: Evidence<'_>) -> Examination {
     let Evidence { metadata, view, silent, quorum } = evidence;
-    let mut unfit = Unfit::new(view, metadata, Permission::Count);
-    unfit.ignore(silent);
-    let mut stalled_and_stopping = unfit.stalled();
-    stalled_and_stopping.retain(|id| question.ids.contains(id));
-    unfit.ignore(question.ids);
-    let impact_beside = |unfit: &Unfit| {
-        let stalled = unfit.lacking(Permission::Learn);
-        Impact::beside_stalled(
-            metadata,
-            question.ids,
-            silent,
-            &stalled,
-            &unfit.ids(),
-            question.min_isr,
-        )
-    };
-    let impact = impact_beside(&unfit);
+    let mut outlook = Outlook::of_view(metadata, view);
+    outlook.silence(silent);
+    let files = Files::of_view(question.min_isr, view);
+    let impact_under = |outlook: &Outlook| Impact::of(metadata, outlook, question.ids, files);
+
+    let impact = impact_under(&outlook);
     let decision = decide(question, &impact, quorum.as_ref());
 
-    let mut undecided = unfit.undecided();
+    // A heartbeat is worth the wait only if the best one could lead to a better approval.
+    let mut undecided = outlook.undecided(Permission::Count);
+    undecided.retain(|id| !question.ids.contains(id));
     if !undecided.is_empty() {
-        let mut decided = unfit.clone();
-        decided.ignore(&undecided);
-        let at_best = impact_beside(&decided);
+        let at_best = impact_under(&outlook.with_fit(&undecided));
         let is_better = at_best.blocking.count < impact.blocking.count
             || at_best.single_copies < impact.single_copies;
         if !is_better || decide(question, &at_best, quorum.as_ref()) != Decision::CanStop {
@@ -126,24 +125,48 @@ pub fn examine(question: &Question<'_>, evidence: Evidence<'_>) -> Examination {
         }
     }
 
-    let warning = |id| format!("broker {id} has stopped fetching metadata, so it counts as down");
-    let mut warnings = Vec::from_iter(silent.iter().map(warning));
-    let mut current = unfit.clone();
-    current.ignore(&unfit.lacking(Permission::Learn));
-    unfit.ignore(&current.ids());
-    warnings
-        .extend(unfit.warnings("does not count as a copy, and can delay a controlled shutdown"));
-    if !current.ids().is_empty() {
-        warnings.extend(current.warnings(
-            "does not count as a copy of any other. Do not restart that broker, or its partitions \
-             go offline; wait for its followers, or repair their links to it",
-        ));
-    }
     let mut advice = None;
     if let Decision::AfterReplicas(_) = decision {
-        advice = stalled_and_stopping.iter().find_map(|id| advise_beside_stall(metadata, *id));
+        let is_stalled = |id: &&i32| outlook.condition(**id) == Some(Condition::Stalled);
+        let mut stalled = question.ids.iter().filter(is_stalled);
+        advice = stalled.find_map(|id| advise_beside_stall(metadata, *id));
     }
-    Examination { impact, quorum, decision, undecided, warnings, advice }
+    let unaccepted = unaccepted_losses(question, &impact);
+    let warnings = warnings(question, &outlook, &impact);
+    Examination { impact, quorum, decision, undecided, unaccepted, warnings, advice }
+}
+
+/// Names all that the decision has not relied on.
+fn warnings(question: &Question<'_>, outlook: &Outlook, impact: &Impact) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let uncounted = outlook.lacking(Permission::Count);
+    for (id, condition) in uncounted.filter(|(id, _)| !question.ids.contains(id)) {
+        let consequence = if condition.permits(Permission::Learn) {
+            "does not count as a copy of any other. Do not restart that broker, or its partitions \
+             go offline; wait for its followers, or repair their links to it"
+        } else {
+            "does not count as a copy, and can delay a controlled shutdown"
+        };
+        warnings.push(format!("broker {id} {}, so it {consequence}", condition.phrase()));
+    }
+    for &link in impact.broken_links.iter().take(MAX_NAMED_LINKS) {
+        let Link { leader, follower } = link;
+        let step = if outlook.is_untried(link) {
+            format!(
+                "Repair their link, and let broker {leader} lead again to show that it works, as \
+                 with `quorate broker promote {leader}`"
+            )
+        } else {
+            "Wait until it has caught up, or repair their link".to_owned()
+        };
+        warnings.push(format!(
+            "broker {follower} has not kept up with broker {leader}, so the two count as one copy \
+             where one would follow the other. {step}. See \
+             docs/operating/maintenance.md#beside-a-broken-link"
+        ));
+    }
+    warnings.extend(outlook.not_checked());
+    warnings
 }
 
 /// Returns the next step if a stalled broker itself keeps the awaited replicas out of sync.
@@ -155,7 +178,7 @@ fn advise_beside_stall(metadata: &Metadata, id: i32) -> Option<String> {
     if led.any(|partition| (2..partition.replicas().len()).contains(&partition.isr().len())) {
         return Some(format!(
             "broker {id} is stalled, so the missing replicas may never rejoin the ISRs that it \
-             leads. Move its leaderships with `quorate broker demote {id}`, ask again, and promote \
+             leads. Start their brokers, move its leaderships with `quorate broker demote {id}`, ask again, and promote \
              it after its restart. {SEE_MANUAL}"
         ));
     }
@@ -168,17 +191,25 @@ fn advise_beside_stall(metadata: &Metadata, id: i32) -> Option<String> {
     ))
 }
 
+fn unaccepted_losses(question: &Question<'_>, impact: &Impact) -> Vec<i32> {
+    let mut brokers = impact.lost_on.clone();
+    if question.waits {
+        brokers.extend(&impact.single_copies_lost_on);
+    }
+    brokers.into_iter().filter(|id| !question.accepts_lost.contains(id)).collect()
+}
+
 fn decide(question: &Question<'_>, impact: &Impact, quorum: Option<&QuorumLoss>) -> Decision {
     let mut lagging = impact.blocking.count;
-    let mut unavoidable = impact.unavoidable.count;
     // With a minimum ISR of 1, a rolling restart must still wait for the previous broker.
     if question.waits {
         lagging += impact.single_copies;
-        unavoidable += impact.lasting_single_copies;
     }
-    let is_unavoidable = unavoidable > 0 || quorum.is_some_and(|loss| loss.unavoidable);
-    let is_too_many = quorum.is_some_and(|loss| loss.too_many);
-    if (is_unavoidable && !question.accepts_unavoidable) || is_too_many {
+    let is_unavoidable =
+        impact.unavoidable.count > 0 || quorum.is_some_and(|loss| loss.unavoidable);
+    let lacks_consent = (is_unavoidable && !question.accepts_unavoidable)
+        || !unaccepted_losses(question, impact).is_empty();
+    if lacks_consent || quorum.is_some_and(|loss| loss.too_many) {
         Decision::Never
     } else if lagging > 0 {
         Decision::AfterReplicas(lagging)

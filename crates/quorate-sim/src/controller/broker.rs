@@ -79,6 +79,8 @@ pub(super) struct Broker {
     pub(super) metadata: Rc<Model>,
     pub(super) replicas: BTreeMap<PartitionKey, Replica>,
     pub(super) outages: Outages,
+    /// The time until which it cannot reach each of these leaders.
+    pub(super) cut_off: BTreeMap<i32, Micros>,
     pub(super) next_heartbeat: Micros,
     /// The time of the last successful response to a heartbeat.
     pub(super) renewed_at: Micros,
@@ -218,7 +220,8 @@ impl Broker {
 
     /// Whether the network lets it fetch from a leader.
     pub(super) fn reaches(&self, now: Micros, leader: &Broker) -> bool {
-        let own = self.outages.replication.max(self.outages.fetches);
+        let link = self.cut_off.get(&leader.id).copied().unwrap_or(0);
+        let own = self.outages.replication.max(self.outages.fetches).max(link);
         own.max(leader.outages.replication).max(leader.outages.listener) <= now
     }
 

@@ -25,6 +25,7 @@ pub const CHECKERS: &[&str] = &[
     moves::NAME,
     super::cluster::incidents::VERDICT,
     super::cluster::incidents::APPROVALS,
+    super::cluster::incidents::ELECTIONS,
     super::cluster::incidents::NO_HARM,
     super::cluster::incidents::REST,
 ];

@@ -65,6 +65,8 @@ pub(super) struct Cluster {
     brokers: Vec<Broker>,
     /// The broker that stays away after an outage. In the quiet phase, the others recover first.
     absent: Option<usize>,
+    /// The part of the quiet phase for which the controller may remember a broken link.
+    link_delay: Micros,
     /// Present with early fencing.
     appearances: Option<Appearances>,
     impairments: Vec<impaired::Record>,
@@ -140,6 +142,7 @@ impl Cluster {
             network: Network::new(plan.network),
             brokers: (0..settings.brokers).map(|index| Broker::new(index, &settings)).collect(),
             absent: None,
+            link_delay: 0,
             appearances: None,
             impairments: vec![Default::default(); settings.brokers],
             disks: None,
@@ -384,6 +387,6 @@ impl Clients<ServiceHost<Probe>> for Cluster {
     }
 
     fn settling_time(&self) -> Micros {
-        self.incidents.as_ref().map_or(0, |run| run.timers().longest_rest())
+        self.link_delay + self.incidents.as_ref().map_or(0, |run| run.timers().longest_rest())
     }
 }

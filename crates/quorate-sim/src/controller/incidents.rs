@@ -29,7 +29,7 @@ use crate::workload::Workload;
 pub const SCENARIO: Scenario = Scenario {
     name: "incidents",
     row: None,
-    about: "all additions to Kafka at once, with an operator, overlapping faults and four judges",
+    about: "all additions to Kafka at once, with an operator, overlapping faults and five judges",
     plan: |random| script::plan(Timers::SHORT, random),
     expect: |_, _| Ok(()),
 };

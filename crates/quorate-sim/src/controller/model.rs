@@ -16,6 +16,7 @@ pub(super) const NO_LEADER: i32 = -1;
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
 pub(super) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 pub(super) const DEMOTED: &str = "quorate.demoted";
+pub(super) const BROKEN_LINKS: &str = "quorate.broken.links";
 pub(super) const TRANSACTION_TOPIC: &str = "__transaction_state";
 const LEADER_UNCHANGED: i32 = -2;
 pub(super) const UNASSIGNED: Uuid = Uuid(1u128.to_be_bytes());

@@ -6,7 +6,7 @@ use quorate_controller::{Controller, ControllerConfig, Hooks};
 use quorate_metadata::bootstrap::feature_level;
 use quorate_metadata::features::{ELIGIBLE_LEADER_REPLICAS, METADATA_VERSION};
 
-use super::incidents::shape::Shape;
+use super::incidents::shape::{Shape, UPGRADED_VERSION};
 use super::model::MIN_ISR;
 use crate::clock::{MS, Micros};
 use crate::machine::{CLUSTER, endpoints, node_id};
@@ -14,6 +14,7 @@ use crate::random::Random;
 
 /// KIP-858, 3.7-IV2.
 const DIRECTORIES_SINCE: i16 = 17;
+const MANY_DEMOTIONS: u64 = 25;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Settings {
@@ -109,7 +110,7 @@ impl Settings {
     pub(super) fn with_early_fencing(self, is_calm: bool, random: &mut Random) -> Settings {
         let settings = Settings {
             lies: random.pick(&[5, 15, 40]),
-            demotions: random.pick(&[0, 10, 25]),
+            demotions: random.pick(&[0, 10, MANY_DEMOTIONS]),
             session_timeout: random.pick(&[self.session_timeout, 4000 * MS, 5000 * MS]),
             ..self
         };
@@ -185,7 +186,7 @@ impl Settings {
     /// Takes the cluster and its timers from a shape, and turns all random faults off.
     pub(super) fn for_incidents(shape: &Shape) -> Settings {
         Settings {
-            metadata_version: if shape.has_elr { 30 } else { 20 },
+            metadata_version: if shape.has_elr { UPGRADED_VERSION } else { 20 },
             has_elr: shape.has_elr,
             brokers: shape.brokers,
             directories: shape.directories,
@@ -226,6 +227,12 @@ impl Settings {
         now.saturating_sub((now + phase) % period)
     }
 
+    /// Whether elections know the brokers' conditions. The runs with the most demotions do without,
+    /// so that the checkers can tell from the metadata alone where a demoted broker may lead.
+    pub(super) fn ranks_candidates(&self) -> bool {
+        self.demotions < MANY_DEMOTIONS
+    }
+
     /// Whether Fetch and AlterPartition carry the followers' broker epochs (KIP-903, 3.5-IV1).
     pub(super) fn has_replica_epochs(&self) -> bool {
         self.metadata_version >= 10
@@ -256,6 +263,7 @@ impl Settings {
             ((self.replica_lag / MS).to_string(), (self.impairments > 0).to_string());
         config.set("replica.lag.time.max.ms", &lag).expect("the time is valid");
         config.set("quorate.broker.impaired.failover.enable", &fails_over).expect("it is a flag");
+        config.ranks_candidates = self.ranks_candidates();
         config.step_partitions = self.step_partitions;
         config.atomic_partitions = self.step_partitions * 2 - 1;
         config.set(MIN_ISR, &self.min_isr.to_string()).expect("the min ISR is positive");

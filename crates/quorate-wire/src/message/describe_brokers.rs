@@ -5,6 +5,9 @@ use crate::codec::{UnknownTags, Wire};
 /// The dynamic config of one broker that is `true` while the broker is demoted.
 pub const DEMOTED_CONFIG: &str = "quorate.demoted";
 
+/// The condition of a broker that has sent no current heartbeat to the active controller.
+pub const UNKNOWN_CONDITION: &str = "unknown";
+
 /// Requests the state of the registered brokers.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 31007, versions = 0..=0, flexible = 0..)]
@@ -36,6 +39,13 @@ pub struct DescribeBrokersResponse {
     /// Absent if one broker was requested, and in older releases.
     #[wire(tag = 0)]
     pub health: Option<ClusterHealth>,
+    /// Up to 1,000 links that were broken for long, and have not been seen to work since. Absent
+    /// up to 0.1.5.
+    #[wire(tag = 1)]
+    pub broken_links: Option<Vec<BrokenLink>>,
+    /// The controller's own `min.insync.replicas`, or -1 up to 0.1.5.
+    #[wire(tag = 2, default = -1)]
+    pub own_min_isr: i32,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
@@ -64,8 +74,7 @@ pub struct DescribedBroker {
     /// empty. It is set for one broker whose early fencing that partition prevents.
     #[wire(tag = 0)]
     pub needed_by: String,
-    /// The partitions that would be offline or below their minimum ISR without this broker. Absent
-    /// up to 0.1.2.
+    /// The partitions that would take no writes without this broker, as `can-stop` finds them.
     #[wire(tag = 1)]
     pub critical: Option<PartitionCount>,
     /// Whether it is marked to get no new replicas.
@@ -80,6 +89,33 @@ pub struct DescribedBroker {
     /// The name of its condition, such as `fit` or `stalled`. Absent up to 0.1.4.
     #[wire(tag = 5)]
     pub condition: String,
+    /// If it is demoted, the leaderships that it keeps because their successors would not work.
+    #[wire(tag = 6)]
+    pub kept: Vec<KeptLeaderships>,
+    /// Unknown tagged fields.
+    #[wire(unknown)]
+    pub unknown: UnknownTags,
+}
+
+/// The replication from one broker to another.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct BrokenLink {
+    /// The broker that led.
+    pub leader: i32,
+    /// The broker that it has dropped from its ISRs.
+    pub follower: i32,
+    /// Unknown tagged fields.
+    #[wire(unknown)]
+    pub unknown: UnknownTags,
+}
+
+/// The partitions that a demoted broker keeps, because their successor does not work.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+pub struct KeptLeaderships {
+    /// The fault of that successor, in words.
+    pub reason: String,
+    /// The partitions.
+    pub partitions: PartitionCount,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,

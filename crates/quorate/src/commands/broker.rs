@@ -1,22 +1,24 @@
 //! `quorate broker`: lists, demotes and promotes brokers.
 
 mod can_stop;
+mod critical;
 mod unregister;
 
 use std::io::Write;
+use std::time::Duration;
 
 use quorate_admin::{Admin, BrokerList, Demotion, ErrorKind, Promotion, block_on, format_age};
-use quorate_wire::message::{DescribeBrokersResponse, DescribedBroker, DescribedFencing};
+use quorate_maintenance::planning::proposal::ELECT;
+use quorate_wire::message::{
+    DescribeBrokersResponse, DescribedBroker, DescribedFencing, KeptLeaderships,
+};
 use serde_json::{Value, json};
 
 use super::moves::tasks;
-use crate::client::{self, Controllers};
+use crate::client::{self, Brokers, Controllers, Prefer};
 use crate::failure::Failure;
 use crate::terminal::{note, say, table};
 use crate::units::count;
-
-const ELECTION: &str =
-    "`kafka-leader-election.sh --election-type preferred --all-topic-partitions`";
 
 /// Lists brokers, and moves leaderships away from a broker for maintenance.
 #[derive(Debug, clap::Args)]
@@ -29,7 +31,7 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Shows the state, rack, replicas, leaderships and latest early fencing of each broker.
+    /// Shows the state, condition, rack, replicas, leaderships and latest early fencing of each broker.
     #[command(after_help = "\
 Example:
   quorate broker list --bootstrap-controller c1:9093
@@ -42,7 +44,7 @@ Exit codes: 0 the brokers were listed; 1 the command failed (see stderr).")]
     CanStop(can_stop::Args),
     /// Moves all leaderships away from a broker, and keeps them away.
     ///
-    /// The broker stays in its ISRs, and leads only where no other in-sync replica can. That lasts
+    /// The broker stays in its ISRs, and leads only where no other in-sync replica works. That lasts
     /// through restarts and failovers, until it is promoted. The order of replicas does not change.
     #[command(after_help = "\
 Example:
@@ -95,15 +97,18 @@ struct Flags {
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let admin = |flags: &Flags| client::admin(args.controllers.bootstrap(), flags.timeout);
+    let viewer = |flags: &Flags| Viewer::new(&args.controllers, flags.timeout);
     match &args.command {
-        Command::List(flags) => list(&admin(flags)?, flags.json, out),
+        Command::List(flags) => list(&viewer(flags)?, flags.json, out),
         Command::CanStop(flags) => can_stop::run(&args.controllers, flags, out),
         Command::Drain(drain) => drain.run(&args.controllers, out),
         Command::Undrain(change) => change.for_each(&admin(&change.flags)?, tasks::undrain, out),
         Command::Demote(change) => {
-            let admin = admin(&change.flags)?;
-            change.check_list(&admin)?;
-            change.for_each(&admin, demote, out)?;
+            let viewer = viewer(&change.flags)?;
+            change.check_list(&viewer.admin)?;
+            for &id in &change.ids {
+                demote(&viewer, id, change.flags.json, out)?;
+            }
             if change.ids.len() > 1 {
                 note(
                     "before you stop several brokers at once, pass them all to `quorate broker can-stop`",
@@ -113,6 +118,25 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
         }
         Command::Promote(change) => change.for_each(&admin(&change.flags)?, promote, out),
         Command::Unregister(args) => unregister::run(&admin(&args.change.flags)?, args, out),
+    }
+}
+
+/// The way to the controllers, and perhaps to the brokers' files.
+struct Viewer {
+    admin: Admin,
+    brokers: Brokers,
+    timeout: Duration,
+}
+
+impl Viewer {
+    fn new(controllers: &Controllers, timeout_s: u64) -> Result<Viewer, Failure> {
+        let target = controllers.bootstrap().resolve(Prefer::CommandLine)?;
+        let admin = target.admin(timeout_s);
+        Ok(Viewer { admin, brokers: target.brokers, timeout: Duration::from_secs(timeout_s) })
+    }
+
+    fn recount(&self, view: &mut DescribeBrokersResponse) -> Option<String> {
+        critical::recount(&self.admin, &self.brokers, self.timeout, view)
     }
 }
 
@@ -144,9 +168,17 @@ impl Change {
     }
 }
 
-fn demote(admin: &Admin, id: i32, is_json: bool, out: &mut dyn Write) -> Result<(), Failure> {
-    let Demotion { changed, leaderships_before, leaderships, critical, warnings, .. } =
-        block_on(admin.demote(id))?;
+fn demote(viewer: &Viewer, id: i32, is_json: bool, out: &mut dyn Write) -> Result<(), Failure> {
+    let Demotion {
+        changed, leaderships_before, leaderships, kept, mut critical, mut warnings, ..
+    } = block_on(viewer.admin.demote(id))?;
+    if viewer.brokers.are_given() {
+        let mut view = block_on(viewer.admin.brokers())?.view;
+        warnings.extend(viewer.recount(&mut view));
+        let listed = view.brokers.into_iter().find(|broker| broker.broker_id == id);
+        critical = listed.map_or(critical, |broker| broker.critical);
+    }
+    warnings.extend(kept.iter().map(|kept| describe_kept(id, kept)));
     warn(&warnings);
     let moved = leaderships_before.saturating_sub(leaderships).max(0);
     if is_json {
@@ -167,21 +199,30 @@ fn demote(admin: &Admin, id: i32, is_json: bool, out: &mut dyn Write) -> Result<
         false => format!("broker {id} is already demoted"),
     };
     say(out, &result)?;
-    let remaining = match leaderships {
-        0 => "it leads no partition".to_owned(),
-        _ => format!(
-            "it still leads {} whose other in-sync replicas, if any, are demoted",
-            counted(leaderships, "partition")
-        ),
+    let leads = counted(leaderships, "partition");
+    let remaining = if leaderships == 0 {
+        "it leads no partition".to_owned()
+    } else if kept.is_empty() {
+        format!("it still leads {leads} whose other in-sync replicas, if any, are demoted")
+    } else {
+        format!("it still leads {leads} whose other in-sync replicas are impaired or demoted")
     };
     say(out, &remaining)?;
     let Some(critical) = critical.filter(|it| it.count > 0) else { return Ok(()) };
     let risk = format!(
-        "do not stop it yet: {} would be offline or below the minimum ISR, such as {}",
+        "do not stop it yet: {} would take no writes, such as {}",
         counted(critical.count, "partition"),
         critical.examples.join(", ")
     );
     say(out, &risk)
+}
+
+fn describe_kept(id: i32, KeptLeaderships { reason, partitions, .. }: &KeptLeaderships) -> String {
+    format!(
+        "broker {id} keeps {}, such as {}, because {reason}; they move once that is cured",
+        count(partitions.count.unsigned_abs().into(), "leadership"),
+        partitions.examples.join(", "),
+    )
 }
 
 fn promote(admin: &Admin, id: i32, is_json: bool, out: &mut dyn Write) -> Result<(), Failure> {
@@ -207,15 +248,16 @@ fn promote(admin: &Admin, id: i32, is_json: bool, out: &mut dyn Write) -> Result
         (Some(_), None) => return Ok(()),
         (Some(true), _) => "the controller now returns its preferred leaderships".to_owned(),
         (Some(false), _) => {
-            format!("auto.leader.rebalance.enable is off: run {ELECTION} to return its leaderships")
+            format!("auto.leader.rebalance.enable is off: to return its leaderships, {ELECT}")
         }
-        (None, _) => format!("the next automatic rebalance returns its leaderships, or {ELECTION}"),
+        (None, _) => format!("the next automatic rebalance returns its leaderships; or {ELECT}"),
     };
     say(out, &next)
 }
 
-fn list(admin: &Admin, is_json: bool, out: &mut dyn Write) -> Result<(), Failure> {
-    let BrokerList { leader, view, mut warnings, .. } = block_on(admin.brokers())?;
+fn list(viewer: &Viewer, is_json: bool, out: &mut dyn Write) -> Result<(), Failure> {
+    let BrokerList { leader, mut view, mut warnings, .. } = block_on(viewer.admin.brokers())?;
+    warnings.extend(viewer.recount(&mut view));
     let (shown, all) = (view.brokers.len(), view.broker_count);
     if usize::try_from(all).is_ok_and(|all| shown < all) {
         warnings.push(format!(
@@ -243,6 +285,7 @@ fn list(admin: &Admin, is_json: bool, out: &mut dyn Write) -> Result<(), Failure
         "Draining",
         "Replicas",
         "Rack",
+        "Condition",
     ];
     let yes_or_no = |is_set| if is_set { "yes" } else { "no" }.to_owned();
     let mut rows = vec![header.map(str::to_owned)];
@@ -261,6 +304,7 @@ fn list(admin: &Admin, is_json: bool, out: &mut dyn Write) -> Result<(), Failure
             yes_or_no(broker.is_draining),
             if broker.replicas < 0 { "-".to_owned() } else { broker.replicas.to_string() },
             if broker.rack.is_empty() { "-".to_owned() } else { broker.rack.clone() },
+            broker.condition.clone(),
         ]
     }));
     table(&rows, out)

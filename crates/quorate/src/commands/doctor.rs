@@ -4,16 +4,18 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use quorate_admin::{
-    Admin, Assessment, ClusterReport, Diagnosis, Finding, FindingKind, LogComparison, Verdict,
-    assess, block_on,
+    Admin, Assessment, ClusterReport, Connector, Diagnosis, Evidence, Finding, FindingKind,
+    LogComparison, QuorumDescription, Verdict, assess, block_on, log_dirs,
 };
 use quorate_controller::{describe_metadata, outdated_configs};
+use quorate_maintenance::min_isr::{Files, Lowered, lowered};
+use quorate_metadata::Metadata;
 use quorate_offline::replay::quorum::Mirror;
 use serde_json::{Value, json};
 
 use super::broker;
 use super::quorum::findings;
-use crate::client;
+use crate::client::{self, Brokers, Prefer};
 use crate::failure::{Failure, fail_silently_if};
 use crate::progress::printer;
 use crate::terminal::{note, say};
@@ -27,7 +29,8 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 ///
 /// It asks every controller for its state, has each try to connect to the other voters, and prints
 /// what keeps a voter, a broker or a partition from working, and settings that differ between
-/// voters. It needs no leader and changes nothing. Kafka controllers report fewer details.
+/// voters. It needs no leader and changes nothing. Kafka controllers report fewer details. With
+/// --bootstrap-server, it also checks the min.insync.replicas in the brokers' files.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -62,7 +65,8 @@ struct Report<'a> {
 }
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let admin = client::admin(args.controllers.bootstrap(), args.timeout)?;
+    let target = args.controllers.bootstrap().resolve(Prefer::CommandLine)?;
+    let admin = target.admin(args.timeout);
     let timeout = Duration::from_secs(args.timeout);
     let diagnosis = block_on(async { Ok(admin.diagnose().await) })?;
     let mut evidence = diagnosis.evidence();
@@ -71,6 +75,18 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
         match check_partitions(&admin, &mut mirror, &evidence.cluster, timeout) {
             Ok(cluster) => evidence.cluster = cluster,
             Err(failure) => evidence.cluster.add_metadata_failure(first_line(&failure)),
+        }
+    }
+    if target.brokers.are_given()
+        && let Some(leader) = &diagnosis.leader
+    {
+        let checked = mirror.read(&admin, timeout, &printer()).map(|metadata| {
+            let controller = (&target.connector, leader);
+            check_min_isr(&metadata, &target.brokers, controller, &mut evidence)
+        });
+        if let Err(error) = checked {
+            let reason = first_line(&Failure::from(error)).to_owned();
+            evidence.cluster.notes.push(format!("the brokers' files were not checked: {reason}"));
         }
     }
     match upgrade_obstacles(&admin, &mut mirror, &diagnosis, timeout) {
@@ -117,12 +133,46 @@ fn check_partitions(
     loop {
         let metadata = mirror.read(admin, timeout, &printer())?;
         let mut cluster = before.clone();
-        cluster.add_metadata(describe_metadata(&metadata), metadata.summary().broker_count());
+        let health = describe_metadata(&metadata, Files::default());
+        cluster.add_metadata(health, metadata.summary().broker_count());
         if cluster.findings == before.findings || started.elapsed() >= timeout {
             return Ok(cluster);
         }
         std::thread::sleep(RECHECK_INTERVAL);
     }
+}
+
+/// Checks the partitions against the minimum ISR in the brokers' files, and that against the one
+/// that applies.
+fn check_min_isr(
+    metadata: &Metadata,
+    brokers: &Brokers,
+    (connector, leader): (&Connector, &QuorumDescription),
+    evidence: &mut Evidence<'_>,
+) {
+    let reading = brokers.read_min_isr(metadata);
+    evidence.cluster.notes.extend(reading.warning);
+    let Some(in_files) = reading.value else { return };
+    let mut files = Files { brokers: Some(in_files), controller: None };
+    if evidence.cluster.lacks_min_isr() {
+        evidence.cluster.replace_min_isr(&describe_metadata(metadata, files));
+    }
+    // With the feature, the cluster default is stored already.
+    if !metadata.elr_enabled() {
+        let active = [(leader.partition.leader_id, leader.endpoint.clone())];
+        let read = async { log_dirs::static_min_isrs(connector, &active).await.remove(0).1 };
+        match block_on(read) {
+            Ok(value) => files.controller = Some(value),
+            Err(error) => evidence.cluster.notes.push(format!(
+                "the minimum ISR after an upgrade was not checked: {}",
+                error.message()
+            )),
+        }
+    }
+    evidence.other_findings.extend(lowered(metadata, files).map(|lowered| match lowered {
+        Lowered::Now(lower) => Finding::lowered_min_isr(in_files, lower, true),
+        Lowered::ByUpgrade(lower) => Finding::lowered_min_isr(in_files, lower, false),
+    }));
 }
 
 /// Reads the metadata only if there is an upgrade that a registration or a config could block.

@@ -13,10 +13,11 @@ pub(crate) mod tasks;
 
 use std::io::Write;
 
-use quorate_maintenance::plans::{RATE, State, config_record};
+use quorate_maintenance::plans::{LastPlan, RATE, State, config_record};
 use quorate_metadata::BROKER_RESOURCE;
 use quorate_offline::clock::now_ms;
 
+pub(crate) use self::brokers::MinIsrReading;
 use self::cluster::Cluster;
 use crate::client::Controllers;
 use crate::failure::Failure;
@@ -29,7 +30,7 @@ Examples:
   quorate moves rate 100MiB --bootstrap-controller c1:9093
 
 Exit codes: 0 success; 1 the command failed, or with --wait, the plan is paused or has ended
-without all its moves.")]
+without all its moves, even before the command began.")]
 pub(crate) struct Args {
     #[command(subcommand)]
     command: Option<Command>,
@@ -105,7 +106,10 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     {
         let outcome = status::follow(&mut cluster, &plan)?;
         status::print_end(Some(outcome), args.flags.json, out)?;
-        return outcome.check();
+        status::check(outcome)?;
+        // That is another plan if this one was the healing that has cancelled it.
+        let last = LastPlan::read(&cluster.metadata()?);
+        return last.map_or(Ok(()), |last| status::check(last.outcome));
     }
     status::print(&mut cluster, &args.flags, out)
 }

@@ -61,15 +61,14 @@ fn a_demotion_moves_what_can_move_and_a_promotion_returns_it() {
     let (cluster, _brokers) = one_voter(&dir, "");
     let printed = |line| success(&broker(&cluster, line));
     let stays = "it still leads 1 partition whose other in-sync replicas, if any, are demoted\n\
-                 do not stop it yet: 1 partition would be offline or below the minimum ISR, \
-                 such as alone-0\n";
+                 do not stop it yet: 1 partition would take no writes, such as alone-0\n";
     assert_eq!(printed("demote 11"), format!("demoted broker 11: 2 leaderships moved\n{stays}"));
     assert_eq!(printed("demote 11"), format!("broker 11 is already demoted\n{stays}"));
     assert_eq!(
         printed("list"),
-        "Id  State   Demoted  Leaderships  Probed  LastEarlyFencing  Critical  Draining  Replicas  Rack\n\
-         11  active  yes      1            no      -                 1         no        4         -\n\
-         12  active  no       3            no      -                 0         no        3         -\n"
+        "Id  State   Demoted  Leaderships  Probed  LastEarlyFencing  Critical  Draining  Replicas  Rack  Condition\n\
+         11  active  yes      1            no      -                 1         no        4         -     fit\n\
+         12  active  no       3            no      -                 0         no        3         -     fit\n"
     );
     let expected = json!({
         "id": 11, "replicas": 4, "rack": null, "state": "active", "condition": "fit", "demoted": true, "leaderships": 1, "movableLeaderships": 0,
@@ -113,7 +112,7 @@ fn only_a_promotion_accepts_a_broker_that_is_not_registered() {
     }
     success(&broker(&cluster, "demote 11"));
     let printed = success(&broker(&cluster, "promote 11"));
-    assert!(printed.contains("is off: run `kafka-leader-election.sh"), "{printed}");
+    assert!(printed.contains("leaderships, run `kafka-leader-election.sh"), "{printed}");
 
     success(&broker(&cluster, "demote 11"));
     first.stop().unwrap();
@@ -348,6 +347,39 @@ fn a_stalled_broker_is_no_copy_and_no_receiver_but_can_stop() {
 }
 
 #[test]
+fn the_list_the_demotion_and_the_preview_know_a_stalled_broker() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, [mut first, _second]) = one_voter(&dir, "replica.lag.time.max.ms=6000");
+    let _third = FakeBroker::start(&cluster, 13).unwrap();
+    let _stall = stall(&cluster, 11, &mut first);
+    wait_until("the stall", || success(&broker(&cluster, "list")).contains(" stalled\n"));
+    assert_eq!(object(&cluster, "list")["brokers"][1]["criticalPartitions"], 3);
+    let plan = object(&cluster, "drain 12 --dry-run");
+    assert_eq!([&plan["moves"], &plan["waitingMoves"]], [3, 3], "{plan}");
+
+    let output = broker(&cluster, "demote 12");
+    let reason = "broker 12 keeps 1 leadership, such as shared-2, because broker 11 is stalled";
+    assert!(text(&output.stderr).contains(reason), "{output:?}");
+    let printed = text(&output.stdout);
+    assert!(printed.contains("0 leaderships moved"), "{printed}");
+    assert!(printed.contains("do not stop it yet: 3 partitions"), "{printed}");
+}
+
+#[test]
+fn unregister_waits_for_the_last_fetch_of_a_stopped_broker_to_age() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, _brokers) = one_voter(&dir, "");
+    let mut empty = FakeBroker::start(&cluster, 13).unwrap();
+    let fetcher = fetch_as(&cluster, 13);
+    empty.leave(false).unwrap();
+    let is_live = || block_on(cluster.admin().leader()).unwrap().live_observers(13).count() > 0;
+    wait_until("a Fetch", is_live);
+    assert!(refusal(&broker(&cluster, "unregister 13")).contains("keeps fetching"));
+    Task::stop_all([fetcher]).unwrap();
+    assert_eq!(success(&broker(&cluster, "unregister 13")), "unregistered broker 13\n");
+}
+
+#[test]
 #[ignore = "slow; the gate runs it"]
 fn can_stop_gives_the_way_out_if_a_stalled_broker_keeps_a_replica_out() {
     let dir = tempfile::tempdir().unwrap();
@@ -402,6 +434,9 @@ fn can_stop_waits_for_a_current_heartbeat_after_a_failover_and_refuses_without_o
     let (counts, warnings) = can_stop(&cluster, "12 --timeout=2");
     assert_eq!(counts, json!([1, 3, 0]));
     assert!(warnings.contains("broker 11 has sent no current heartbeat"), "{warnings}");
+    let doctor = quorate(["doctor", "--bootstrap-controller", &cluster.bootstrap()]);
+    let printed = text(&doctor.stdout);
+    assert!(printed.contains(" 1 broker,") && printed.contains("11 is not checked"), "{printed}");
 
     let log = dir.path().join("can-stop.log");
     let mut command = cluster.broker_command(&["can-stop", "12", "--timeout=600"]);
@@ -428,7 +463,11 @@ fn can_stop_fails_at_its_timeout_and_does_not_wait_for_an_unregistered_broker() 
     let request = UnregisterBrokerRequest { broker_id: 13, ..Default::default() };
     assert_eq!(block_on(cluster.admin().send_to_controller(&request)).unwrap().error_code, 0);
     assert_eq!(can_stop(&cluster, "12 --wait").0, json!([1, 0, 0]));
-    assert_eq!(can_stop(&cluster, "11 --wait --accept-unavoidable").0, json!([0, 0, 2]));
+    assert_eq!(can_stop(&cluster, "12 --wait --accept-lost 13").0, json!([0, 0, 0]));
+    let refused = broker(&cluster, "can-stop 11 --wait --accept-unavoidable");
+    assert!(!refused.status.success() && text(&refused.stdout).contains("--accept-lost 13"));
+    let report = object(&cluster, "can-stop 11 --wait --accept-unavoidable --accept-lost 13");
+    assert_eq!([&report["unavoidable"]["count"], &report["lost"]["count"]], [1, 1]);
 }
 
 #[test]

@@ -84,6 +84,13 @@ fn a_plan_is_stored_shown_paused_and_cancelled() {
     assert_eq!(success(&run("moves cancel")), "the plan has ended: 0 of 3 moves done\n");
     assert_eq!(object("broker list")["brokers"][1]["draining"], true);
     object("broker undrain 12");
+    // The result does not depend on the time of the question.
+    let late = run("moves --wait");
+    assert!(!late.status.success() && text(&late.stderr).contains("3 of 3 moves were cancelled"));
+    assert!(success(&run("moves")).contains("(drain), has ended: 0 of 3 moves done"));
+    assert_eq!(object("moves")["ended"]["total"], 3);
+    assert_eq!(object("rebalance --repair-only --yes")["moves"], 0);
+    assert_eq!(success(&run("moves --wait")), "no plan is stored\n");
     assert_eq!(object("metadata configs")["configs"], before);
     crate::broker::create(&cluster, "wide", &[&[11, 12, 13]]);
     assert!(refusal(&run("topic replicas wide --factor 2 --yes")).contains("impaired broker 13"));

@@ -85,3 +85,16 @@ fn each_command_teaches() {
         assert!(help.contains("Exit codes: 0 "), "{help}");
     }
 }
+
+#[test]
+fn doctor_names_a_running_controller_that_two_voters_need() {
+    let first = first_voter();
+    let through = &first.endpoint();
+    let _others = [2, 3].map(|id| observer(id, through, ""));
+    let doctor = || quorate(["doctor", "--timeout=0", "--bootstrap-controller", through]);
+    done("add 2", through);
+    let warning = "unused-controller: controller 3 runs, but is no voter";
+    crate::support::wait_until("the warning", || text(&doctor().stdout).contains(warning));
+    done("add 3", through);
+    crate::support::wait_until("a clean report", || doctor().status.success());
+}

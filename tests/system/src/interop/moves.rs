@@ -164,14 +164,20 @@ fn produce(tools: &Tools, topic: &str, count: u32, flags: &str) -> Result<String
     tools.succeeds(&line, &[&format!("{count} records sent")])
 }
 
-/// Lists the throttles, and all configs of brokers but the minimum ISR, as `RESOURCE/KEY`.
+/// Lists the throttles, and all configs of brokers but those that outlast a plan, as `RESOURCE/KEY`.
 fn configs(history: &History) -> Vec<String> {
     let mut all = BTreeMap::new();
     for entry in &history.entries {
         if let MetadataRecord::Config(it) = &entry.record {
             let is_list =
                 it.name.contains("throttled") && history.topics.contains_key(&it.resource_name);
-            let matters = is_list || (it.resource_type == 4 && it.name != "min.insync.replicas");
+            let stays = [
+                "min.insync.replicas",
+                "quorate.last.plan",
+                "quorate.heal.healed",
+                "quorate.broken.links",
+            ];
+            let matters = is_list || (it.resource_type == 4 && !stays.contains(&&*it.name));
             all.insert(format!("{}/{}", it.resource_name, it.name), matters && it.value.is_some());
         }
     }

@@ -7,6 +7,7 @@
 //! The record that drops a directory, unregisters the broker or registers its next incarnation comes
 //! last. After a failover without it, the cause recurs at the next leader, Java or Quorate.
 
+use quorate_maintenance::leaders::LogRecords;
 use quorate_metadata::{Broker, Metadata, PartitionId, PartitionSet};
 use quorate_wire::metadata::{MetadataRecord, UnregisterBrokerRecord};
 use tracing::{info, warn};
@@ -31,7 +32,7 @@ pub(super) enum Phase {
 type Cursor = (Phase, Option<PartitionId>);
 
 struct Step {
-    records: Vec<MetadataRecord>,
+    records: LogRecords,
     /// The start of the next step, if there is one.
     next: Option<Cursor>,
     /// Whether the records complete the fencing, if one is pending.
@@ -117,6 +118,9 @@ impl Brokers {
         } else if turn.latest().broker(broker).is_some_and(Broker::in_controlled_shutdown) {
             self.offsets.set(Mark::HandedOver(broker));
         }
+        if removal.repeats && turn.latest().leader_count(broker) > 0 {
+            self.removals.start(broker);
+        }
     }
 }
 
@@ -136,7 +140,7 @@ impl Removals {
     }
 
     /// Returns all records of a removal, if they fit into one batch.
-    fn plan_batch(&self, turn: &Turn<'_, '_>, id: i32) -> Option<Vec<MetadataRecord>> {
+    fn plan_batch(&self, turn: &Turn<'_, '_>, id: i32) -> Option<LogRecords> {
         let (latest, limit) = (turn.latest(), turn.config().atomic_partitions);
         let second = self.second_set(latest, id).into_iter();
         let others = second.flat_map(|set| latest.partitions_in(set, None));

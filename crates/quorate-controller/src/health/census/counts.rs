@@ -2,17 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use quorate_maintenance::links::{Link, Links};
+use quorate_maintenance::min_isr::{Files, MinIsr, MinIsrs};
 use quorate_maintenance::replicas::is_replica_lost;
-use quorate_metadata::{
-    BROKER_RESOURCE, Metadata, NO_LEADER, Partition, PartitionId, TOPIC_RESOURCE,
-};
+use quorate_metadata::{Metadata, NO_LEADER, Partition, PartitionId};
 use quorate_wire::Uuid;
 use quorate_wire::message::PartitionCount;
 
 use super::throttles::Throttles;
-use crate::configs::parse_min_insync_replicas;
 use crate::health::{MAX_EXAMPLES, partition_name};
-use crate::settings::schema::MIN_INSYNC_REPLICAS;
 use crate::turn::bounds::shorten;
 
 #[derive(Default)]
@@ -25,6 +23,10 @@ pub(crate) struct Counts {
     pub(crate) unknown_min_isr: usize,
     /// The registered brokers, and those that have replicas.
     pub(crate) brokers: BTreeMap<i32, BrokerCounts>,
+    /// The links whose leader lacks their follower in an ISR.
+    pub(crate) links: Links,
+    /// For each watched link, the partitions in which its leader has its follower in the ISR.
+    pub(crate) uses: BTreeMap<Link, usize>,
 }
 
 #[derive(Default)]
@@ -32,8 +34,9 @@ pub(crate) struct BrokerCounts {
     pub(crate) epoch: i64,
     pub(crate) is_active: bool,
     pub(crate) replicas: usize,
-    /// The partitions that would be offline or below their minimum ISR without this broker.
-    pub(crate) critical: PartitionCount,
+    /// The partitions that would be below their minimum ISR without this broker, which no suspicion
+    /// can therefore fence early.
+    pub(crate) at_minimum: PartitionCount,
     /// The partitions that would be offline without this broker.
     pub(crate) last_in_sync: PartitionCount,
     /// Its replicas that are out of sync, unless they are being added or only lack a leader.
@@ -58,15 +61,13 @@ pub(crate) struct BrokerCounts {
 struct Topic<'a> {
     id: Uuid,
     name: &'a str,
-    min_isr: usize,
-    is_min_isr_known: bool,
     /// Parsed for the first missing replica.
     throttles: Option<Throttles<'a>>,
 }
 
 impl Counts {
     /// Starts the counts, without any partition.
-    pub(super) fn new(latest: &Metadata) -> Counts {
+    pub(super) fn new(latest: &Metadata, watched: impl Iterator<Item = Link>) -> Counts {
         let brokers = latest.brokers().map(|broker| {
             let own = BrokerCounts {
                 epoch: broker.epoch(),
@@ -75,23 +76,23 @@ impl Counts {
             };
             (broker.id(), own)
         });
-        Counts { brokers: brokers.collect(), ..Counts::default() }
+        let uses = watched.map(|link| (link, 0)).collect();
+        Counts { brokers: brokers.collect(), uses, ..Counts::default() }
     }
 
-    /// Counts all partitions at once, without a controller's own configuration.
-    pub(crate) fn of(metadata: &Metadata) -> Counts {
-        let mut counts = Counts::new(metadata);
-        let min_isr = |topic: &str| dynamic_min_isr(metadata, topic).map(parse_min_insync_replicas);
-        counts.add(metadata, metadata.partitions(None), |topic| min_isr(topic).unwrap_or(1));
+    /// Counts all partitions at once.
+    pub(crate) fn of(metadata: &Metadata, files: Files) -> Counts {
+        let mut counts = Counts::new(metadata, std::iter::empty());
+        counts.add(metadata, metadata.partitions(None), &MinIsrs::new(metadata, files));
         counts
     }
 
-    /// Counts these partitions, and returns the last one. `min_isr` takes the name of a topic.
+    /// Counts these partitions, and returns the last one.
     pub(super) fn add<'a>(
         &mut self,
         latest: &'a Metadata,
         partitions: impl Iterator<Item = Partition<'a>>,
-        min_isr: impl Fn(&str) -> usize,
+        minimums: &MinIsrs<'_>,
     ) -> Option<PartitionId> {
         let mut last = None;
         let mut current: Option<Topic<'_>> = None;
@@ -100,19 +101,26 @@ impl Counts {
             current.take_if(|topic| topic.id != id.topic);
             let topic = current.get_or_insert_with(|| {
                 let name = latest.topic(id.topic).map_or("", |topic| topic.name());
-                let is_min_isr_known = dynamic_min_isr(latest, name).is_some();
-                Topic {
-                    id: id.topic,
-                    name,
-                    min_isr: min_isr(name),
-                    is_min_isr_known,
-                    throttles: None,
-                }
+                Topic { id: id.topic, name, throttles: None }
             });
-            self.add_partition(latest, topic, partition);
+            self.add_partition(latest, topic, partition, minimums.of(partition));
+            self.add_links(latest, partition);
             last = Some(id);
         }
         last
+    }
+
+    fn add_links(&mut self, latest: &Metadata, partition: Partition<'_>) {
+        self.links.add_partition(latest, partition);
+        if self.uses.is_empty() {
+            return;
+        }
+        for &follower in partition.isr() {
+            let link = Link { leader: partition.leader(), follower };
+            if let Some(uses) = self.uses.get_mut(&link) {
+                *uses += 1;
+            }
+        }
     }
 
     fn add_partition<'a>(
@@ -120,12 +128,13 @@ impl Counts {
         latest: &'a Metadata,
         topic: &mut Topic<'a>,
         partition: Partition<'_>,
+        min_isr: MinIsr,
     ) {
         let add = |to: &mut PartitionCount| add_example(to, latest, partition.id());
         let replicas = partition.replicas();
         let isr = partition.isr();
         let adding = partition.adding_replicas();
-        let minimum = topic.min_isr.min(replicas.len());
+        let minimum = min_isr.at_least().min(replicas.len());
         let is_online = partition.leader() != NO_LEADER;
         let lacks_copy =
             is_online && replicas.iter().any(|id| !isr.contains(id) && !adding.contains(id));
@@ -138,7 +147,7 @@ impl Counts {
             // One restart leaves one of two replicas, but never one of three.
             add(&mut self.single_copy);
         }
-        if !topic.is_min_isr_known && replicas.len() > 1 {
+        if !min_isr.is_known() && replicas.len() > 1 {
             self.unknown_min_isr += 1;
         }
 
@@ -153,7 +162,7 @@ impl Counts {
                 continue;
             }
             if own.is_active && in_sync <= minimum {
-                add(&mut own.critical);
+                add(&mut own.at_minimum);
             }
             if own.is_active && in_sync == 1 {
                 add(&mut own.last_in_sync);
@@ -209,15 +218,9 @@ impl BrokerCounts {
     }
 }
 
-fn add_example(to: &mut PartitionCount, latest: &Metadata, id: PartitionId) {
+pub(crate) fn add_example(to: &mut PartitionCount, latest: &Metadata, id: PartitionId) {
     to.count = to.count.saturating_add(1);
     if to.examples.len() < MAX_EXAMPLES {
         to.examples.push(partition_name(latest, id));
     }
-}
-
-/// Returns the minimum ISR that the log sets for a topic on all brokers.
-fn dynamic_min_isr<'a>(latest: &'a Metadata, topic: &str) -> Option<&'a str> {
-    let key = MIN_INSYNC_REPLICAS.name;
-    latest.config(TOPIC_RESOURCE, topic, key).or_else(|| latest.config(BROKER_RESOURCE, "", key))
 }

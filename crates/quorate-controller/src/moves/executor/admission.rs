@@ -1,6 +1,7 @@
 //! Gives a pending move its turn, and starts it once its throttle and its directories are in place.
 
 use quorate_maintenance::condition::Permission;
+use quorate_maintenance::outlook::Hindrance;
 use quorate_maintenance::plans::{Reading, StoredPlan, can_finish, is_throttled};
 
 use super::visit::{Outcome, Visit};
@@ -24,7 +25,9 @@ impl Executor {
         // A move keeps its rank until its receiver's next heartbeat, as after a failover.
         let is_queued = match wait {
             Wait::Turn => true,
-            Wait::Unfit(_, condition) => !condition.permits(Permission::Decide),
+            Wait::Unfit(_, condition) | Wait::Hindered(Hindrance::Condition(_, condition)) => {
+                !condition.permits(Permission::Decide)
+            }
             _ => false,
         };
         if is_queued && can_finish(planned.writes, self.status.rate.unsigned_abs()) {

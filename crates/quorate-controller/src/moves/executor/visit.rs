@@ -5,14 +5,15 @@ use std::time::Duration;
 use quorate_core::Instant;
 use quorate_maintenance::condition::Permission;
 use quorate_maintenance::flags;
-use quorate_maintenance::plans::{Move, Reading, Stage, State};
+use quorate_maintenance::leaders::Reason;
+use quorate_maintenance::min_isr::MinIsrs;
+use quorate_maintenance::outlook::Outlook;
+use quorate_maintenance::plans::{Hold, Move, Reading, Stage, State};
 use quorate_maintenance::replicas::{is_cordoned, is_replica_lost};
 use quorate_metadata::{Metadata, NO_LEADER, Partition};
 
 use super::{Executor, MAX_CHANGES, Phase};
 use crate::brokers::Brokers;
-use crate::configs::min_insync_replicas;
-use crate::health::Judge;
 use crate::moves::progress::Wait;
 use crate::moves::readings::Readings;
 use crate::partitions::Updater;
@@ -41,7 +42,8 @@ pub(super) struct History {
 pub(super) struct Surroundings<'a, 'b, 'c> {
     pub(super) turn: &'a Turn<'b, 'c>,
     pub(super) brokers: &'a Brokers,
-    pub(super) judge: &'a Judge<'a>,
+    pub(super) outlook: &'a Outlook,
+    pub(super) minimums: &'a MinIsrs<'a>,
     pub(super) readings: &'a Readings,
 }
 
@@ -49,7 +51,9 @@ pub(super) struct Surroundings<'a, 'b, 'c> {
 pub(super) struct Visit<'a, 'b, 'c> {
     pub(super) turn: &'a Turn<'b, 'c>,
     brokers: &'a Brokers,
-    judge: &'a Judge<'a>,
+    outlook: &'a Outlook,
+    /// The minimum ISR, as far as it is known.
+    pub(super) min_isr: usize,
     pub(super) readings: &'a Readings,
     pub(super) index: usize,
     pub(super) planned: &'a Move,
@@ -81,7 +85,7 @@ impl Executor {
         updater: &mut Updater<'_, '_, '_>,
         index: usize,
     ) {
-        let Surroundings { turn, brokers, judge, readings } = surroundings;
+        let Surroundings { turn, brokers, outlook, minimums, readings } = surroundings;
         let latest = turn.latest();
         let stored = &self.plan.moves[index];
         // An active move keeps its latest figures, which a new leader of its partition may lack.
@@ -94,7 +98,18 @@ impl Executor {
         if let Some(partition) = latest.partition(planned.id) {
             update_size(&mut planned, surroundings, topic, partition);
             let planned = &planned;
-            let visit = Visit { turn, brokers, judge, readings, index, planned, topic, partition };
+            let min_isr = minimums.of(partition).at_least();
+            let visit = Visit {
+                turn,
+                brokers,
+                outlook,
+                min_isr,
+                readings,
+                index,
+                planned,
+                topic,
+                partition,
+            };
             stage = self.stage(&visit);
             outcome = self.act(&visit, updater, stage, is_cancelled);
         }
@@ -152,14 +167,14 @@ impl Executor {
     }
 
     fn reason_to_skip(&self, visit: &Visit<'_, '_, '_>, stage: Stage) -> Option<&'static str> {
-        let Visit { turn, planned, topic, partition, index, .. } = *visit;
+        let Visit { turn, planned, partition, index, min_isr, .. } = *visit;
         if stage == Stage::Changed {
             Some("a client has moved the partition")
         } else if stage != Stage::Pending {
             None
         } else if is_orphaned(turn.latest(), planned) {
             Some("a broker was unregistered")
-        } else if planned.is_below(min_insync_replicas(turn, topic)) {
+        } else if planned.is_below(min_isr) {
             Some("the minimum ISR is too high")
         } else if self.histories[index].reverts >= MAX_REVERTS {
             Some("its directory has failed or keeps filling")
@@ -185,21 +200,25 @@ impl Executor {
 
     /// Gives a move that is done its one chance to elect the preferred leader.
     fn elect(&mut self, visit: &Visit<'_, '_, '_>, updater: &mut Updater<'_, '_, '_>) -> Outcome {
-        let Visit { turn, planned, partition, index, .. } = *visit;
-        let removals = visit.brokers.removals();
+        let Visit { turn, outlook, planned, partition, index, .. } = *visit;
+        if self.histories[index].has_elected {
+            return Outcome::IDLE;
+        }
+        let predicted = outlook.predict(Reason::Plan, partition, &[]);
         let preferred = planned.to[0];
-        let is_due = !self.histories[index].has_elected
-            && partition.leader() != preferred
-            && partition.isr().contains(&preferred)
-            && !removals.demoted.contains(&preferred);
+        let is_due = partition.leader() != preferred
+            && (predicted.leader() == preferred || predicted.is_deferred());
         if is_due {
-            let may_lag =
-                turn.now() < self.elects_from || removals.catching_up.contains(&planned.id);
-            if may_lag || self.changes >= MAX_CHANGES {
+            let is_catching_up = visit.brokers.removals().catching_up.contains(&planned.id);
+            let may_lag = turn.now() < self.elects_from || is_catching_up;
+            if may_lag || predicted.is_deferred() || self.changes >= MAX_CHANGES {
                 return Outcome::waiting(Wait::Election);
             }
             self.changes += 1;
-            updater.elect_preferred(partition);
+            // The elections can have an older ranking of the brokers.
+            if updater.elect_for_plan(partition).is_deferred() {
+                return Outcome::waiting(Wait::Election);
+            }
         }
         self.histories[index].has_elected = true;
         Outcome::IDLE
@@ -318,25 +337,18 @@ impl Visit<'_, '_, '_> {
         if let Some(wait) = planned.receivers().find_map(|id| self.obstacle_at(id)) {
             return Some(wait);
         }
-        let has_started = partition.is_reassigning();
-        let lags = |id: i32| !partition.isr().contains(&id);
-        // A degraded partition gets extra load only from a move that adds an in-sync copy.
-        let repairs = planned.to.len() > planned.from.len() || planned.donors().any(lags);
-        let is_optional = !(has_started || repairs || planned.starts_from(&planned.to));
-        let lowers_factor = planned.to.len() < planned.from.len();
-        // Waiting does not bring a failed directory back.
-        let is_needed = |id: i32| lowers_factor || (is_optional && !self.has_lost_directory(id));
-        let mut staying = planned.from.iter().copied().filter(|id| planned.to.contains(id));
-        staying.find(|id| lags(*id) && is_needed(*id)).map(Wait::Isr)
+        planned.hold(self.turn.latest(), self.outlook, partition).map(|hold| match hold {
+            Hold::Lagging(id) => Wait::Isr(id),
+            Hold::Hindered(hindrance) => Wait::Hindered(hindrance),
+        })
     }
 
     /// Returns what keeps one receiver from getting its replica.
     fn obstacle_at(&self, id: i32) -> Option<Wait> {
         let latest = self.turn.latest();
-        let Some(broker) = latest.broker(id).filter(|broker| self.brokers.is_active(broker)) else {
+        let Some((broker, condition)) = latest.broker(id).zip(self.outlook.condition(id)) else {
             return Some(Wait::Receiver(id));
         };
-        let condition = self.judge.condition(broker);
         let is_unfit = !condition.permits(Permission::Receive);
         if !self.partition.is_reassigning() {
             if is_cordoned(broker) || flags::DRAINING.is_set(latest, id) {

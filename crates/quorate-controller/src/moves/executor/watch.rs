@@ -8,7 +8,6 @@ use quorate_maintenance::plans::Reading;
 use super::Executor;
 use super::admission::may_receive_unread;
 use super::visit::{MAX_REVERTS, Outcome, Visit};
-use crate::configs::min_insync_replicas;
 use crate::partitions::Updater;
 use crate::topics::placement::default_directory;
 
@@ -109,14 +108,13 @@ impl Executor {
     }
 
     fn harm(&self, visit: &Visit<'_, '_, '_>) -> Option<Harm> {
-        let Visit { turn, readings, planned, topic, partition, .. } = *visit;
+        let Visit { turn, readings, planned, partition, min_isr, .. } = *visit;
         if let Some(broker) = planned.receivers().find(|id| visit.has_lost_directory(*id)) {
             return Some(Harm::LostDirectory { broker });
         }
         if let Some(broker) = planned.receivers().find(|id| self.lacks_replica(visit, *id)) {
             return Some(Harm::NotCreated { broker });
         }
-        let min_isr = min_insync_replicas(turn, topic);
         if planned.is_below(min_isr) && partition.isr().len().min(planned.to.len()) < min_isr {
             return Some(Harm::BelowMinimum { min_isr });
         }

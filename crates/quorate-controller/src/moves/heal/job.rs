@@ -4,13 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_balance::{BrokerState, Error, Layout, Partition};
 use quorate_maintenance::condition::Condition;
+use quorate_maintenance::min_isr::Files;
 use quorate_maintenance::plans::{
     Drain, Fill, Kind, PlanError, Selection, Sizes, Stage, StoredPlan, capacity_for, hold, layout,
 };
 use quorate_metadata::{Metadata, NO_LEADER, PartitionId};
 
 /// A plan, or the words for why there is none.
-pub(super) type Outcome = Result<StoredPlan, String>;
+pub(super) type Outcome = Result<Planned, String>;
+
+pub(super) struct Planned {
+    pub(super) plan: StoredPlan,
+    /// The number of partitions that need healing and are not in the plan, and the reason.
+    pub(super) rest: Option<(usize, String)>,
+}
+
+/// A plan, and the failure because of which it leaves partitions out.
+type Partial = (StoredPlan, Option<Failure>);
 
 enum Failure {
     Planner(PlanError),
@@ -27,7 +37,7 @@ pub(super) struct Job {
     pub(super) demoted: Vec<i32>,
     /// The brokers that choose their directories themselves.
     pub(super) refusing: Vec<i32>,
-    pub(super) default_min_isr: usize,
+    pub(super) files: Files,
     pub(super) id: u64,
 }
 
@@ -42,7 +52,7 @@ impl Job {
             |partition: &Partition, id: &i32| dead.contains(id) || partition.lost.contains(id);
         let stored = StoredPlan::read(metadata).unwrap_or_default();
         let mut layout = layout(metadata, &dead);
-        let mut is_needed = false;
+        let mut needed = 0;
         for partition in &mut layout.partitions {
             partition.lost.retain(|id| brokers.contains(id));
             let topic = metadata.topic_by_name(&partition.topic);
@@ -59,17 +69,22 @@ impl Job {
                 partition.pinned = state.leader() == NO_LEADER || is_irreversible;
                 partition.replicas.clone_from(&planned.from);
             }
-            is_needed |= partition.replicas.iter().any(|id| is_gone(partition, id));
+            needed += usize::from(partition.replicas.iter().any(|id| is_gone(partition, id)));
         }
-        if !is_needed {
+        if needed == 0 {
             return None;
         }
         layout.repair_only = true;
-        Selection::new(metadata, &mut layout, Some(self.default_min_isr), |partition| {
+        Selection::new(metadata, &mut layout, self.files, |partition| {
             partition.replicas.iter().any(|id| is_gone(partition, id))
         });
         self.restrict(&mut layout);
-        Some(self.spare_demoted(layout, |layout| self.plan_what_fits(layout)))
+        let planned = self.spare_demoted(layout, |layout| self.plan_what_fits(layout));
+        Some(planned.map(|(plan, failure)| {
+            let left_out = needed.saturating_sub(plan.moves.len());
+            let reason = || self.explain(&failure.unwrap_or(Failure::NoMoves));
+            Planned { plan, rest: (left_out > 0).then(|| (left_out, reason())) }
+        }))
     }
 
     pub(super) fn drain(&self, drain: &Drain) -> Outcome {
@@ -79,19 +94,20 @@ impl Job {
             // The failed directories of other brokers wait for their own healing delay.
             partition.lost.retain(|id| brokers.contains(id));
         }
-        Selection::for_drain(&self.metadata, &mut layout, &brokers, Some(self.default_min_isr));
+        Selection::for_drain(&self.metadata, &mut layout, &brokers, self.files);
         // Nobody is there to be refused, so this moves what it can. `doctor` reports the rest.
         self.restrict(&mut layout);
         pin_without_receiver(&mut layout);
-        self.spare_demoted(layout, |layout| self.plan(&layout, Kind::Drain))
+        let plan = self.spare_demoted(layout, |layout| self.plan(&layout, Kind::Drain))?;
+        Ok(Planned { plan, rest: None })
     }
 
     /// Plans without the demoted brokers if that gives any plan, and otherwise with them.
-    fn spare_demoted(
+    fn spare_demoted<T>(
         &self,
         layout: Layout,
-        plan: impl Fn(Layout) -> Result<StoredPlan, Failure>,
-    ) -> Outcome {
+        plan: impl Fn(Layout) -> Result<T, Failure>,
+    ) -> Result<T, String> {
         if !self.demoted.is_empty() {
             let mut spared = layout.clone();
             hold(&mut spared, &self.demoted);
@@ -122,27 +138,60 @@ impl Job {
         }
     }
 
-    /// Plans for as many partitions as have a place. Later attempts continue with the rest.
-    fn plan_what_fits(&self, mut layout: Layout) -> Result<StoredPlan, Failure> {
+    /// Plans for as many partitions as have a place, the smallest first.
+    fn plan_what_fits(&self, mut layout: Layout) -> Result<Partial, Failure> {
         pin_without_receiver(&mut layout);
-        let mut first_failure = None;
+        let error = match self.plan_within_racks(&mut layout) {
+            Err(Failure::Planner(error)) if error.lacks_space() => error,
+            result => return result,
+        };
+        let all = layout.partitions.iter().enumerate();
+        let open = all.filter(|(_, partition)| !partition.pinned).map(|(index, _)| index);
+        let mut open = Vec::from_iter(open);
+        open.sort_by_key(|index| layout.partitions[*index].size);
+        // A binary search for the most that fit.
+        let mut best = None;
+        let mut fitting = 0;
+        let mut too_many = open.len();
+        while too_many - fitting > 1 {
+            let count = fitting.midpoint(too_many);
+            let mut part = layout.clone();
+            for &index in &open[count..] {
+                part.partitions[index].pinned = true;
+            }
+            match self.plan_within_racks(&mut part) {
+                Err(Failure::Planner(error)) if error.lacks_space() => too_many = count,
+                result => {
+                    fitting = count;
+                    best = result.map(|(plan, _)| plan).ok().or(best);
+                }
+            }
+        }
+        match best {
+            Some(plan) => Ok((plan, Some(Failure::Planner(error)))),
+            None => Err(Failure::Planner(error)),
+        }
+    }
+
+    /// Plans for the partitions that need no held broker's rack, and pins the others.
+    fn plan_within_racks(&self, layout: &mut Layout) -> Result<Partial, Failure> {
+        let mut of_racks = None;
         loop {
-            let error = match self.plan(&layout, Kind::Heal) {
-                Ok(stored) => return Ok(stored),
+            let error = match self.plan(layout, Kind::Heal) {
+                Ok(plan) => return Ok((plan, of_racks)),
                 Err(Failure::Planner(error)) => error,
-                Err(failure) => return Err(first_failure.unwrap_or(failure)),
+                Err(failure) => return Err(of_racks.unwrap_or(failure)),
             };
             let has_pinned = match &error {
                 PlanError::Planner(Error::TooFewRacks { broker, .. }) => {
-                    pin_needing_rack(&mut layout, *broker)
+                    pin_needing_rack(layout, *broker)
                 }
-                error => error.lacks_space() && pin_larger_half(&mut layout),
+                _ => false,
             };
-            let failure = first_failure.take().unwrap_or(Failure::Planner(error));
             if !has_pinned {
-                return Err(failure);
+                return Err(Failure::Planner(error));
             }
-            first_failure = Some(failure);
+            of_racks.get_or_insert(Failure::Planner(error));
         }
     }
 
@@ -231,19 +280,4 @@ fn pin_needing_rack(layout: &mut Layout, held: i32) -> bool {
         }
     }
     has_pinned
-}
-
-/// Pins the larger half of the partitions, because the smaller ones may fit. Returns whether there
-/// were several.
-fn pin_larger_half(layout: &mut Layout) -> bool {
-    let mut open = Vec::from_iter(layout.partitions.iter_mut().filter(|own| !own.pinned));
-    if open.len() < 2 {
-        return false;
-    }
-    open.sort_by_key(|partition| partition.size);
-    let half = open.len() / 2;
-    for partition in &mut open[half..] {
-        partition.pinned = true;
-    }
-    true
 }

@@ -4,6 +4,7 @@
 //! [`Updater::change`] defines the result. Builds with debug assertions, which include the
 //! simulator, compute both and compare them.
 
+use quorate_maintenance::leaders::{Candidates, Choice, Reason, Standing, choose};
 use quorate_metadata::Partition;
 use quorate_wire::metadata::{MetadataRecord, PartitionChangeRecord};
 
@@ -12,18 +13,29 @@ use super::{Target, Updater};
 impl Updater<'_, '_, '_> {
     /// Like [`Updater::change`] with the default target.
     pub(super) fn follow_brokers(&mut self, partition: Partition<'_>) {
-        match self.ordinary_change(partition) {
-            Some(record) if cfg!(debug_assertions) => {
-                let by_all_rules = self.change(partition, Target::default());
-                assert_eq!(by_all_rules, Some(&record), "the shortcut differs for {partition:?}");
+        let Some((mut record, choice)) = self.ordinary_change(partition) else {
+            self.change(partition, Target::default());
+            return;
+        };
+        let is_new_leader = choice.leader() != partition.leader();
+        if cfg!(debug_assertions) {
+            if is_new_leader {
+                record.leader = choice.leader();
             }
-            Some(record) => self.records.push(MetadataRecord::PartitionChange(record)),
-            None => _ = self.change(partition, Target::default()),
+            let by_all_rules = self.change(partition, Target::default());
+            assert_eq!(by_all_rules, Some(&record), "the shortcut differs for {partition:?}");
+        } else if is_new_leader {
+            self.records.push_election(record, choice);
+        } else {
+            self.records.push(MetadataRecord::PartitionChange(record));
         }
     }
 
-    /// Returns the change of a partition, unless any further rule could apply.
-    fn ordinary_change(&mut self, partition: Partition<'_>) -> Option<PartitionChangeRecord> {
+    /// Returns the change of a partition and its leader, unless any further rule could apply.
+    fn ordinary_change(
+        &mut self,
+        partition: Partition<'_>,
+    ) -> Option<(PartitionChangeRecord, Choice)> {
         let is_healthy = !partition.is_reassigning()
             && partition.elr().is_empty()
             && partition.last_known_elr().is_empty()
@@ -53,23 +65,23 @@ impl Updater<'_, '_, '_> {
             return None;
         }
 
-        let keeps_leader = isr.contains(&partition.leader());
-        if keeps_leader && leaves_before_fencing {
+        let leader = partition.leader();
+        let keeps_leader = isr.contains(&leader);
+        // A demoted leader may have to wait for its successor to catch up.
+        if keeps_leader && (leaves_before_fencing || self.replica(leader).standing.is_demoted) {
             return None;
         }
-        let mut record = PartitionChangeRecord::default();
-        let mut leader = partition.leader();
-        if !keeps_leader {
-            leader = *replicas.iter().find(|replica| isr.contains(replica))?;
-            record.leader = leader;
-        }
-        if self.removals.demoted.contains(&leader) || self.is_passed_over(leader) {
-            return None;
-        }
-        record.topic_id = partition.id().topic;
-        record.partition_id = partition.id().index;
-        record.isr = Some(isr);
-        Some(record)
+        // Only members of this ISR are asked for, and all of them are active.
+        let standing = |id| Standing { is_available: true, ..self.replica(id).standing };
+        let candidates = Candidates { replicas, isr: &isr, elr: &[], last_known: &[], leader };
+        let choice = choose(Reason::CLEAN, candidates, &self.removals.broken_links, standing);
+        let record = PartitionChangeRecord {
+            topic_id: partition.id().topic,
+            partition_id: partition.id().index,
+            isr: Some(isr),
+            ..Default::default()
+        };
+        Some((record, choice))
     }
 
     /// Whether no replica is lost in its recorded directory. No such directory is being renamed

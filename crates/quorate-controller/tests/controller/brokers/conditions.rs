@@ -348,7 +348,10 @@ fn a_minimum_that_only_the_brokers_files_can_have_is_unknown() {
     create(cluster, assigned("replicated", &[(0, &[1, 2]), (1, &[2, 3])]));
     create(cluster, assigned("alone", &[(0, &[1])]));
     assert_eq!(health(cluster).unknown_min_isr, 2);
-    assert_eq!(quorate_controller::describe_metadata(cluster.latest()).unknown_min_isr, 2);
+    assert_eq!(
+        quorate_controller::describe_metadata(cluster.latest(), Default::default()).unknown_min_isr,
+        2
+    );
     cluster.set(&edits(4, "", &["min.insync.replicas=2"]));
     assert_eq!(health(cluster).unknown_min_isr, 0);
 }

@@ -28,6 +28,7 @@ fn cluster() -> Cluster {
     let mut cluster = Cluster::with(33, true, single_steps);
     let full = partition(&[1, 2, 3], &[1, 2, 3]);
     cluster.create(1, vec![full.clone(), partition(&[1, 2], &[1]), full]);
+    cluster.pass(1, &ALL);
     cluster
 }
 
@@ -57,6 +58,8 @@ fn a_demotion_outlasts_failovers_restarts_and_rebalances_until_the_promotion() {
     cluster.commit();
     assert_eq!(leaders(&cluster), [1, 1, 1]);
     cluster.failover();
+    assert_eq!(leaders(&cluster), [1, 1, 1], "the successor may be stalled");
+    cluster.pass(1, &ALL);
     assert_eq!(leaders(&cluster), [2, 1, 2]);
 
     cluster.fence(1);
@@ -67,8 +70,13 @@ fn a_demotion_outlasts_failovers_restarts_and_rebalances_until_the_promotion() {
     cluster.call(&ElectLeadersRequest { topic_partitions: None, ..Default::default() });
     assert_eq!(leaders(&cluster), [2, 1, 2]);
 
+    // The rebalance avoids a link that is still failing.
+    cluster.alter(1, &[1, 2]);
+    cluster.alter(2, &[1, 2, 3]);
+    cluster.pass(2, &ALL);
     assert_eq!(set(&mut cluster, "1", None), NONE);
-    assert_eq!(leaders(&cluster), [1, 1, 2]);
+    cluster.pass(1, &ALL);
+    assert_eq!(leaders(&cluster), [1, 1, 1]);
 }
 
 #[test]
@@ -103,6 +111,7 @@ fn a_demoted_replica_is_not_preferred_while_another_member_awaits_its_fencing() 
     let mut partitions = vec![partition(&[1, 4], &[1, 4]); 30];
     partitions[0] = partition(&[2, 3, 1], &[2, 3, 1]);
     cluster.create(1, partitions);
+    cluster.pass(1, &ALL);
     set(&mut cluster, "2", Some("true"));
     cluster.begin(1, |it| it.want_fence = true);
     cluster.send(&request("3", Some("true")));

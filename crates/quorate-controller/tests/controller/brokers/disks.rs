@@ -275,6 +275,16 @@ fn healing_copies_only_what_fits() {
 }
 
 #[test]
+fn one_healing_plan_has_all_that_fits_and_the_reason_for_the_rest() {
+    let (mut c, _hosts) = cluster(&[120]);
+    c.pass(80, &[1, 2, 4]);
+    let status = c.status();
+    assert_eq!(status.total, 3);
+    let reason = status.notes.join("; ");
+    assert!(reason.contains("leaves out 1 of") && reason.contains("too little space"), "{reason}");
+}
+
+#[test]
 fn a_failed_directory_is_healed_after_the_delay_with_sizes_and_outside_an_outage() {
     for (failed, is_silent, problem) in
         [(&[3][..], false, ""), (&[3], true, "cannot read the disks"), (&[2, 3], false, "outage")]

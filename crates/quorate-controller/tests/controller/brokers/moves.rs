@@ -30,9 +30,10 @@ pub(crate) fn plan(
 }
 
 pub(crate) fn request(records: &[ConfigRecord]) -> IncrementalAlterConfigsRequest {
-    let lines = Vec::from_iter(
-        records.iter().map(|it| format!("{}={}", it.name, it.value.as_ref().unwrap())),
-    );
+    let lines = Vec::from_iter(records.iter().map(|record| match &record.value {
+        Some(value) => format!("{}={value}", record.name),
+        None => format!("{}!", record.name),
+    }));
     edits(4, "", &Vec::from_iter(lines.iter().map(String::as_str)))
 }
 
@@ -68,11 +69,11 @@ impl Cluster {
         self.latest().config(2, "t", THROTTLED).unwrap_or_default()
     }
 
+    /// Returns the configs, apart from those that outlast a plan.
     fn all_configs(&self) -> String {
-        format!(
-            "{:?}",
-            Vec::from_iter(self.latest().configs(4, "").chain(self.latest().configs(2, "t")))
-        )
+        let all = self.latest().configs(4, "").chain(self.latest().configs(2, "t"));
+        let lasting = ["quorate.last.plan", "quorate.heal.healed"];
+        format!("{:?}", Vec::from_iter(all.filter(|(key, _)| !lasting.contains(key))))
     }
 
     pub(super) fn has_plan(&self) -> bool {

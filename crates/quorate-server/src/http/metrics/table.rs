@@ -202,7 +202,7 @@ const CONTROLLER: &[Metric] = metrics! {
     "The partition moves of the stored plan, by state: pending, running, done or skipped. Active controller only."
     => Family(&["state"], moves);
     quorate_controller_waiting_moves []
-    "The moves that wait, by reason: queued, offline, receiver, under-replicated, space, disk, sizes, deletion, throttle or election. Active controller only."
+    "The moves that wait, by reason: queued, offline, receiver, under-replicated, impaired, space, disk, sizes, deletion, throttle or election. Active controller only."
     => Family(&["reason"], |s| Some(status::plan(s)?.waits.iter().map(|it| (vec![it.reason.clone()], it.count.into())).collect()));
     quorate_controller_moves_remaining_bytes []
     "The planned bytes of the pending and running moves. Active controller only."

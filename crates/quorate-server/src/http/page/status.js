@@ -14,6 +14,7 @@
  * @property {string | null} endpoint
  * @property {string | null} rack
  * @property {string} state
+ * @property {string} condition
  * @property {number} ledPartitions
  * @property {number | null} replicas
  * @property {boolean} draining
@@ -221,6 +222,17 @@ function renderVoters(status) {
 }
 
 /**
+ * An active broker shows its condition, unless it is fit or this node does not know it.
+ * @param {Broker} broker
+ */
+function stateCell({ state, condition }) {
+  if (state !== "active") return badgeCell(state, state === "fenced" ? "bad" : "warning");
+  if (condition === "fit") return badgeCell(state, "good");
+  if (condition === "unknown") return badgeCell(state, "");
+  return badgeCell(condition, condition === "stalled" ? "bad" : "warning");
+}
+
+/**
  * Only the active controller knows about probes and early fencings.
  * @param {Broker} broker
  */
@@ -292,7 +304,7 @@ function renderMetadata({ counts, brokers, offlinePartitions }) {
     element("td", String(broker.id)),
     textCell(broker.endpoint),
     textCell(broker.rack),
-    badgeCell(broker.state, { active: "good", fenced: "bad" }[broker.state] ?? "warning"),
+    stateCell(broker),
     barCell(broker.replicas, mostReplicas),
     barCell(broker.ledPartitions, mostLed),
     notesCell(broker),

@@ -48,6 +48,14 @@ impl Broker {
         (0..self.formatted).any(|number| uuid(self.id, number) == id)
     }
 
+    pub(crate) fn has_directory(&self, id: Uuid) -> bool {
+        self.directories.iter().any(|directory| directory.id == id)
+    }
+
+    pub(crate) fn has_new_disk(&self) -> bool {
+        self.formatted as usize > self.directories.len()
+    }
+
     pub(crate) fn working_directories(&self) -> Vec<Uuid> {
         self.directories().into_iter().filter(|id| Some(*id) != self.failed_directory).collect()
     }

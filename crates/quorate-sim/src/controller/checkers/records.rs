@@ -94,6 +94,8 @@ pub(crate) struct Change<'a> {
     pub(crate) history: &'a History,
     pub(crate) brokers: &'a [Broker],
     pub(crate) admin: &'a Admin,
+    /// Whether a broker's condition, which the log does not show, can put it after a demoted one.
+    pub(crate) has_conditions: bool,
 }
 
 pub(super) fn rule(holds: bool, violation: &'static str) -> Result<(), &'static str> {
@@ -158,13 +160,17 @@ impl Change<'_> {
         self.after.partitions.keys().try_for_each(|key| self.partition(*key))
     }
 
+    fn leads_needlessly(&self, state: &Partition) -> bool {
+        !self.has_conditions && self.after.should_hand_over(state)
+    }
+
     fn partition(&self, key: PartitionKey) -> Result<(), String> {
         let (old, new) = (self.before.partitions.get(&key), &self.after.partitions[&key]);
         let result = self.state(old.map(|it| &**it), new).and_then(|()| match old {
             Some(old) => self.transition(key, old, new),
             None => {
                 rule(!new.isr.is_empty(), "a new partition has no ISR")?;
-                rule(!self.after.should_hand_over(new), "a demoted broker leads a new partition")?;
+                rule(!self.leads_needlessly(new), "a demoted broker leads a new partition")?;
                 let is_active = new.isr.iter().all(|id| self.after.is_active(*id));
                 rule(is_active, "a new partition has an inactive broker in its ISR")
             }
@@ -274,7 +280,7 @@ impl Change<'_> {
         let were_in_sync = new.elr.iter().all(|id| old.is_candidate(*id));
         rule(were_in_sync, "a replica joins the ELR from outside the ISR")?;
         if let Some(election) = Election::between(self.after, old, new) {
-            rule(!self.after.should_hand_over(new), "a demoted broker is elected needlessly")?;
+            rule(!self.leads_needlessly(new), "a demoted broker is elected needlessly")?;
             rule(self.after.is_active(new.leader), "an inactive broker is elected")?;
             let is_alone = new.isr == [new.leader];
             rule(election == Election::Isr || is_alone, "the ISR is kept but has no leader")?;

@@ -13,7 +13,7 @@ use crate::controller::broker::broker_index;
 use crate::controller::checkers::records::{self, Change, Election};
 use crate::controller::checkers::{lost_copies, messages, moves};
 use crate::controller::history::Condition;
-use crate::controller::model::{Model, NO_LEADER, PartitionKey};
+use crate::controller::model::{BROKEN_LINKS, Model, NO_LEADER, PartitionKey};
 use crate::controller::plans::{PLAN, STATE};
 use crate::counters::Extra;
 use crate::facts::Facts;
@@ -61,7 +61,11 @@ impl Cluster {
         self.check_failover(offset, &record, [before, after])?;
         self.evicted.retain(|id| after.is_active(*id));
         let (brokers, admin, history) = (&self.brokers, &self.admin, &self.history);
-        let change = Change { before, after, history, brokers, admin };
+        let has_conditions = match &self.incidents {
+            Some(run) => run.ranks_candidates(),
+            None => self.settings.ranks_candidates(),
+        };
+        let change = Change { before, after, history, brokers, admin, has_conditions };
         let (result, planned) = (change.check(&record), change.check_moves(&record));
         self.verify(moves::NAME, planned);
         match record {
@@ -110,6 +114,9 @@ impl Cluster {
             }
             MetadataRecord::Config(_) if before.demoted.len() < after.demoted.len() => {
                 self.count(Extra::Demoted);
+            }
+            MetadataRecord::Config(it) if it.name == BROKEN_LINKS => {
+                self.on_broken_links(it.value.is_some());
             }
             MetadataRecord::Config(it)
                 if it.name == PLAN && before.plan_configs != after.plan_configs =>

@@ -1,12 +1,14 @@
 //! One run of the scenario `incidents`.
 //!
-//! The operator and `doctor` use the shipping code, and see only what the controllers tell them. The
-//! four judges use only [`Truth`], which is the simulator's own knowledge. Each harm that they accept
-//! is named in `docs/operating/automatic.md`, and has a counter.
+//! The operator and `doctor` use the shipping code, and see only what the controllers tell them. Four
+//! judges use only [`Truth`], which is the simulator's own knowledge, and a fifth compares the elections
+//! with the verdict. Each harm that they accept is named in `docs/operating/automatic.md`, and has a counter.
 
 mod actions;
 mod approvals;
+mod coverage;
 mod doctor;
+mod elections;
 mod faults;
 mod hosts;
 mod operator;
@@ -26,6 +28,7 @@ use quorate_metadata::MetadataImage;
 
 use self::approvals::Approval;
 use self::doctor::Doctor;
+use self::elections::Elections;
 use self::faults::Faults;
 use self::hosts::Host;
 use self::operator::Operator;
@@ -35,10 +38,11 @@ use self::truth::Truth;
 use self::verdict::Doubts;
 use super::Cluster;
 use super::network::Caller;
+use crate::checkers::ensure;
 use crate::clock::Micros;
 use crate::controller::evidence::Appearances;
 use crate::controller::incidents::script::{self, Event};
-use crate::controller::incidents::shape::{Shape, Timers};
+use crate::controller::incidents::shape::{Addition, Shape, Timers};
 use crate::controller::incidents::{Comparison, Harm, Reference, Results};
 use crate::controller::model::PartitionKey;
 use crate::controller::rpc::Response;
@@ -49,6 +53,7 @@ use crate::random::Random;
 
 pub(crate) const VERDICT: &str = "verdict";
 pub(crate) const APPROVALS: &str = "approvals";
+pub(crate) const ELECTIONS: &str = "elections";
 pub(crate) const NO_HARM: &str = "no-harm";
 pub(crate) const REST: &str = "rest";
 
@@ -72,6 +77,7 @@ pub(crate) struct Run {
     doctor: Doctor,
     truth: Truth,
     doubts: Doubts,
+    elections: Elections,
     /// For each broker, the latest partition that it led until that went offline, and the time.
     taken_offline: BTreeMap<i32, (PartitionKey, Micros)>,
     approval: Option<Approval>,
@@ -101,6 +107,7 @@ impl Run {
             doctor: Doctor::default(),
             truth: Truth::new(shape.brokers),
             doubts: Doubts::default(),
+            elections: Elections::default(),
             taken_offline: BTreeMap::new(),
             approval: None,
             unrest: Some("the faults have not ended".to_owned()),
@@ -111,6 +118,10 @@ impl Run {
 
     pub(super) fn timers(&self) -> Timers {
         self.shape.timers
+    }
+
+    pub(super) fn ranks_candidates(&self) -> bool {
+        self.shape.has(Addition::Ranking)
     }
 
     fn is_judged(&self) -> bool {
@@ -208,6 +219,9 @@ impl Cluster {
             run.harm.unwritable += run.truth.unwritable.len() as u64 * timers.tick;
         }
         run.harm.lost_messages = self.lost_messages;
+        let min_isr = self.timeline.latest().default_min_isr;
+        let lowered = || format!("the minimum ISR has fallen to {min_isr}");
+        self.verify(NO_HARM, ensure(min_isr == run.shape.min_isr, lowered));
         let Some(reference) = &mut run.reference else { return };
         if let Some((checker, what)) = reference.failure.take() {
             self.verify(checker, Err(format!("in the reference run: {what}")));

@@ -10,7 +10,17 @@ use crate::counters::Extra;
 use crate::facts::Facts;
 use crate::machine::node_id;
 
+/// The controller forgets a broken link that no leader tries after this many lag timeouts.
+const LINK_EXPIRY: u64 = 120;
+
 impl Cluster {
+    /// A remembered link can hold a demotion or a plan. They must end once it has expired.
+    pub(super) fn on_broken_links(&mut self, has_any: bool) {
+        let expiry = LINK_EXPIRY * self.settings.replica_lag;
+        let so_far = self.now.saturating_sub(self.quiet_at);
+        self.link_delay = if has_any { expiry } else { so_far.min(expiry) };
+    }
+
     /// Takes the next step once the controller has done all that it must. First the absent broker
     /// returns. Then an operator forces elections where a copy that was needed is gone.
     pub(super) fn recover(&mut self, facts: &Facts) {

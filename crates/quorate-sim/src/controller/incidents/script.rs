@@ -37,6 +37,8 @@ pub(crate) enum BrokerFault {
     FalseRefusal,
     /// It does not respond to DescribeLogDirs.
     Unreadable,
+    /// It is the follower of an [`Event::Link`].
+    BrokenLink,
 }
 
 impl BrokerFault {
@@ -54,8 +56,8 @@ impl BrokerFault {
 
     /// Whether the broker can fall behind its leaders while its heartbeats look healthy.
     pub(crate) fn stops_fetches_unseen(self) -> bool {
-        use BrokerFault::{HungDataDisk, NoFetches, SlowDisk};
-        matches!(self, HungDataDisk | NoFetches | SlowDisk)
+        use BrokerFault::{BrokenLink, HungDataDisk, NoFetches, SlowDisk};
+        matches!(self, BrokenLink | HungDataDisk | NoFetches | SlowDisk)
     }
 }
 
@@ -87,6 +89,20 @@ pub(crate) enum Task {
         broker: usize,
     },
     Rebalance,
+    /// Changes the replication factor of the main topic.
+    Replicas {
+        factor: usize,
+    },
+    Pause,
+    Resume,
+    Demote {
+        broker: usize,
+    },
+    Promote {
+        broker: usize,
+    },
+    /// Raises the feature levels, by the steps of the manual.
+    Upgrade,
     CreateTopic {
         partitions: usize,
     },
@@ -97,6 +113,13 @@ pub(crate) enum Event {
     Broker {
         index: usize,
         fault: BrokerFault,
+        until: Micros,
+    },
+    /// One broker cannot fetch from another, and perhaps not the other way either.
+    Link {
+        leader: usize,
+        follower: usize,
+        is_mutual: bool,
         until: Micros,
     },
     Voter {
@@ -118,6 +141,7 @@ enum Victim {
     /// It fails again soon after each start.
     LoopingBroker(BrokerFault),
     TwoBrokers(BrokerFault),
+    Link,
     Voter(VoterFault),
     LoopingVoter,
     ClientFile,
@@ -133,7 +157,7 @@ const FAULTS: &[(Victim, u64)] = &[
     (Victim::Broker(BrokerFault::HungDataDisk), 8),
     (Victim::Broker(BrokerFault::HungDisks), 4),
     (Victim::Broker(BrokerFault::SlowDisk), 4),
-    (Victim::Broker(BrokerFault::FailedDirectory), 4),
+    (Victim::Broker(BrokerFault::FailedDirectory), 10),
     (Victim::Broker(BrokerFault::FullDisk), 3),
     (Victim::Broker(BrokerFault::NoMetadata), 8),
     (Victim::Broker(BrokerFault::NoController), 4),
@@ -145,6 +169,7 @@ const FAULTS: &[(Victim, u64)] = &[
     (Victim::LoopingBroker(BrokerFault::Terminate), 5),
     (Victim::TwoBrokers(BrokerFault::Kill), 3),
     (Victim::TwoBrokers(BrokerFault::Terminate), 3),
+    (Victim::Link, 12),
     (Victim::Voter(VoterFault::Crash), 5),
     (Victim::Voter(VoterFault::Pause), 3),
     (Victim::Voter(VoterFault::Isolation), 3),
@@ -194,7 +219,7 @@ pub(super) fn plan(timers: Timers, random: &mut Random) -> Plan {
         let at = onset + random.below(spread);
         add(random, at, Entry::Fault);
     }
-    for (entry, count) in [(Entry::Failover, random.below(4)), (Entry::Task, random.within(1, 3))] {
+    for (entry, count) in [(Entry::Failover, random.below(4)), (Entry::Task, random.within(1, 4))] {
         for _ in 0..count {
             let latest = random.pick(&[onset + 6 * lag, (LENGTH - 2) * lag]);
             let at = random.within(SETUP * lag, latest);
@@ -214,7 +239,10 @@ pub(crate) fn events(plan: &Plan, shape: &Shape) -> Vec<(Micros, Event)> {
         match ENTRIES[kind] {
             Entry::Fault => events.extend(draw_fault(at, plan, shape, random)),
             Entry::Failover => events.push((at, Event::Failover(draw_failover(random)))),
-            Entry::Task => events.push((at, Event::Task(draw_task(shape, random)))),
+            Entry::Task => {
+                let tasks = draw_tasks(shape, random).into_iter();
+                events.extend(tasks.map(|(delay, task)| (at + delay, Event::Task(task))));
+            }
         }
     }
     events.retain(|(at, _)| *at < plan.quiet_at);
@@ -226,15 +254,36 @@ fn draw_failover(random: &mut Random) -> Failover {
     random.pick(&[Failover::Resign, Failover::Crash, Failover::Roll])
 }
 
-fn draw_task(shape: &Shape, random: &mut Random) -> Task {
+/// Returns a task and those that follow from it, each with its delay.
+fn draw_tasks(shape: &Shape, random: &mut Random) -> Vec<(Micros, Task)> {
+    let lag = shape.timers.lag;
     let broker = random.index(shape.brokers);
-    match random.below(20) {
+    let lasts = random.within(2, 8) * lag;
+    let first = match random.below(28) {
         0..6 => Task::Roll,
-        6..11 => Task::Maintain { broker, lasts: random.within(2, 8) * shape.timers.lag },
-        11..14 => Task::Drain { broker },
-        14..17 => Task::Rebalance,
+        6..12 => Task::Maintain { broker, lasts },
+        12..15 => Task::Drain { broker },
+        15..18 => Task::Rebalance,
+        18..20 => Task::Replicas { factor: random.pick(&[2, 4]) },
+        20..24 => Task::Demote { broker },
+        24..26 => Task::Upgrade,
         _ => Task::CreateTopic { partitions: shape.timers.partitions(random.pick(&[3, 12, 40])) },
+    };
+    let mut tasks = vec![(0, first)];
+    match first {
+        Task::Demote { .. } => {
+            if random.percent(40) {
+                let broker = random.index(shape.brokers);
+                tasks.push((lag, Task::Maintain { broker, lasts }));
+            }
+            tasks.push((lasts, Task::Promote { broker }));
+        }
+        Task::Drain { .. } | Task::Rebalance if random.percent(40) => {
+            tasks.extend([(SECOND, Task::Pause), (lasts, Task::Resume)]);
+        }
+        _ => {}
     }
+    tasks
 }
 
 fn draw_victim(random: &mut Random) -> Victim {
@@ -275,6 +324,8 @@ fn draw_fault(at: Micros, plan: &Plan, shape: &Shape, random: &mut Random) -> Ve
     let index = random.index(shape.brokers);
     let node = random.index(plan.voters);
     let periods = draw_periods(at, plan.quiet_at, shape.timers.lag, loops, random);
+    let other = (index + 1 + random.index(shape.brokers - 1)) % shape.brokers;
+    let is_mutual = random.percent(70);
     let mut events = Vec::new();
     // The recovery from a fault is short, so the other changes of the controller rarely hit it.
     if let Some((_, until)) = periods.first()
@@ -293,6 +344,7 @@ fn draw_fault(at: Micros, plan: &Plan, shape: &Shape, random: &mut Random) -> Ve
                 add(Event::Broker { index, fault, until });
                 add(Event::Broker { index: (index + 1) % shape.brokers, fault, until });
             }
+            Victim::Link => add(Event::Link { leader: index, follower: other, is_mutual, until }),
             Victim::Voter(fault) => add(Event::Voter { node, fault, until }),
             Victim::LoopingVoter => add(Event::Voter { node, fault: VoterFault::Crash, until }),
             Victim::ClientFile if shape.has_client_file => add(Event::WrongPassword { until }),

@@ -6,11 +6,15 @@ use std::num::NonZeroU32;
 use quorate_controller::ControllerConfig;
 
 use crate::clock::{MS, Micros, SECOND};
-use crate::controller::model::TRANSACTION_TOPIC;
+use crate::controller::model::{MIN_ISR, TRANSACTION_TOPIC};
 use crate::plan::Plan;
 use crate::random::Random;
 
 pub(crate) const MIB: u64 = 1 << 20;
+/// The topic that every cluster has.
+pub(crate) const MAIN_TOPIC: &str = "orders";
+/// A `metadata.version` that has eligible leader replicas.
+pub(crate) const UPGRADED_VERSION: i16 = 30;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timers {
@@ -103,7 +107,9 @@ pub(crate) struct Shape {
     pub(crate) racks: usize,
     pub(crate) directories: usize,
     pub(crate) has_elr: bool,
+    /// The value in the brokers' files, and that in the controllers' files.
     pub(crate) min_isr: usize,
+    pub(crate) controller_min_isr: usize,
     pub(crate) topics: Vec<Topic>,
     /// The time of one sync on a healthy broker.
     pub(crate) sync_time: Micros,
@@ -153,6 +159,7 @@ impl Shape {
             directories: random.pick(&[1, 1, 2]),
             has_elr: random.percent(60),
             min_isr: random.pick(&[1, 2, 2]),
+            controller_min_isr: 1,
             topics: draw_topics(timers, used_brokers, random),
             sync_time: random.pick(&[1, 1, 5, 23, 45]) * MS,
             catch_up_rate: random.pick(&[4, 50]) * MIB,
@@ -171,6 +178,10 @@ impl Shape {
                 leader: None,
                 allows_unclean_election: false,
             });
+        }
+        // With eligible leader replicas, the controllers' value is that of the cluster.
+        if random.percent(40) || shape.has_elr {
+            shape.controller_min_isr = shape.min_isr;
         }
         shape
     }
@@ -199,6 +210,7 @@ impl Shape {
         let silence_ms = if fences_early && self.has_silence_timeout { 2000 } else { 0 };
         let heal_ms = if self.has(Addition::Healing) { 4 * self.timers.lag / MS } else { 0 };
         for (key, value) in [
+            (MIN_ISR, self.controller_min_isr.to_string()),
             ("quorate.broker.early.fencing.enable", fences_early.to_string()),
             ("quorate.broker.probes.enable", self.has_probes.to_string()),
             ("quorate.broker.silence.timeout.ms", silence_ms.to_string()),
@@ -219,7 +231,7 @@ fn draw_topics(timers: Timers, brokers: usize, random: &mut Random) -> Vec<Topic
         leader: None,
         allows_unclean_election: false,
     };
-    let mut topics = vec![spread("orders", random.pick(&[6, 12, 18]), 3)];
+    let mut topics = vec![spread(MAIN_TOPIC, random.pick(&[6, 12, 18]), 3)];
     if random.percent(25) {
         let leader = Some(random.index(brokers));
         topics.push(Topic { leader, ..spread("skewed", random.within(40, 90), 3) });

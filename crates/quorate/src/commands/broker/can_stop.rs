@@ -3,18 +3,20 @@
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use quorate_admin::{Admin, ErrorKind, block_on, log_dirs};
+use quorate_admin::{Admin, ErrorKind, block_on};
 use quorate_core::wording::join_ids;
+use quorate_maintenance::min_isr::{Files, MinIsrs};
+use quorate_maintenance::outlook::awaited_heartbeats;
 use quorate_maintenance::stopping::decision::{
     Decision, Evidence, Examination, Question, Silences, examine,
 };
 use quorate_maintenance::stopping::{Impact, Partitions, QuorumLoss};
-use quorate_maintenance::unfit::awaited_heartbeats;
 use quorate_metadata::Metadata;
 use quorate_offline::replay::quorum::Mirror;
 use serde_json::json;
 
 use crate::client::{Brokers, Controllers, Prefer};
+use crate::commands::moves::MinIsrReading;
 use crate::failure::{Failure, fail_silently_if};
 use crate::progress::printer;
 use crate::terminal::{note, say};
@@ -27,7 +29,7 @@ const MAX_LINES: usize = 20;
 /// Checks that stopping these brokers together keeps every partition writable.
 ///
 /// It names the partitions that would go offline or below their minimum ISR. A stalled broker does
-/// not count as a copy. Brokers that are also voters must leave a live majority. It changes nothing,
+/// not count as a copy, and two with a broken link count as one. Brokers that are also voters must leave a live majority. It changes nothing,
 /// and also works against Java controllers.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
@@ -45,9 +47,14 @@ pub(super) struct Args {
     /// Wait until the brokers can stop and, where possible, leave two copies. A timeout is a failure.
     #[arg(long)]
     wait: bool,
-    /// Accept what waiting cannot cure: too few replicas on other brokers, or fewer than three voters.
+    /// Accept what follows from the setup: a replication factor that leaves too few replicas on other
+    /// brokers, or fewer than three voters. It accepts no fault, so scripts can always pass it.
     #[arg(long)]
     accept_unavoidable: bool,
+    /// Accept that these brokers have lost copies, with a log directory or their registration.
+    /// Partitions that need those copies take no writes during the stop.
+    #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = clap::value_parser!(i32).range(0..))]
+    accept_lost: Vec<i32>,
     /// The min.insync.replicas in the brokers' files, for topics without a dynamic value
     /// [default: with --bootstrap-server, the highest that a broker reports]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
@@ -74,10 +81,8 @@ struct Examiner<'a> {
     started: Instant,
     mirror: Mirror,
     silences: Silences,
-    /// The minimum ISR in the brokers' files, once it is known.
-    min_isr: Option<usize>,
-    /// The warnings about reading that minimum, once it has been tried.
-    min_isr_warnings: Option<Vec<String>>,
+    /// The minimum ISR in the brokers' files, once it is given or has been asked for.
+    min_isr: Option<MinIsrReading>,
 }
 
 pub(super) fn run(
@@ -93,8 +98,9 @@ pub(super) fn run(
         started: Instant::now(),
         mirror: Mirror::default(),
         silences: Silences::default(),
-        min_isr: args.min_isr.map(usize::from),
-        min_isr_warnings: None,
+        min_isr: args
+            .min_isr
+            .map(|value| MinIsrReading { value: Some(value.into()), warning: None }),
     };
     let mut reported = String::new();
     let last = loop {
@@ -110,7 +116,7 @@ pub(super) fn run(
         std::thread::sleep(POLL_INTERVAL);
     };
 
-    let Examination { impact, quorum, decision, mut warnings, advice, .. } = last;
+    let Examination { impact, quorum, decision, unaccepted, mut warnings, advice, .. } = last;
     warnings.extend(advice);
     let can_stop = decision == Decision::CanStop;
     super::warn(&warnings);
@@ -120,12 +126,14 @@ pub(super) fn run(
             "canStop": can_stop,
             "blocking": impact.blocking,
             "unavoidable": impact.unavoidable,
+            "lost": impact.lost,
+            "unacceptedLosses": unaccepted,
             "quorum": quorum,
             "warnings": warnings,
         });
         say(out, &object.to_string())?;
     } else {
-        print(args, &impact, quorum.as_ref(), can_stop, out)?;
+        print(args, &impact, quorum.as_ref(), can_stop, &unaccepted, out)?;
     }
     fail_silently_if(!can_stop)
 }
@@ -160,23 +168,28 @@ impl Examiner<'_> {
         let admin = self.admin.clone().with_timeout(self.time_left());
         let metadata = self.mirror.read(&admin, self.time_left(), &printer())?;
         super::unregister::check_registered(&metadata, &args.ids)?;
-        self.read_min_isr(&metadata);
+        let should_read = self.min_isr.is_none() && self.brokers.are_given();
+        if should_read && MinIsrs::new(&metadata, Files::default()).needs_files() {
+            self.min_isr = Some(self.brokers.read_min_isr(&metadata));
+        }
         let quorum = self.watch_fetches(&admin, &metadata)?;
 
         // Seconds may have passed.
         let metadata = self.mirror.read(&admin, self.time_left(), &printer())?;
         let silent = self.silences.distrusted(self.started.elapsed(), &metadata);
         let view = super::read_view(&admin)?;
+        let in_files = self.min_isr.clone().unwrap_or_default();
         let question = Question {
             ids: &args.ids,
             waits: args.wait,
             accepts_unavoidable: args.accept_unavoidable,
-            min_isr: self.min_isr,
+            accepts_lost: &args.accept_lost,
+            min_isr: in_files.value,
         };
         let evidence =
             Evidence { metadata: &metadata, view: view.as_ref(), silent: &silent, quorum };
         let mut examination = examine(&question, evidence);
-        examination.warnings.extend(self.min_isr_warnings.iter().flatten().cloned());
+        examination.warnings.extend(in_files.warning);
         examination.warnings.extend(assumptions(&examination.impact));
         Ok(examination)
     }
@@ -208,50 +221,6 @@ impl Examiner<'_> {
         let all = Vec::from_iter(voters.ids());
         let live = Vec::from_iter(voters.live_ids());
         Ok(QuorumLoss::of(&all, &live, &self.args.ids, &silent))
-    }
-
-    /// Asks the brokers for the minimum ISR in their files, once, and only if a partition needs it.
-    fn read_min_isr(&mut self, metadata: &Metadata) {
-        let is_settled = self.min_isr.is_some() || self.min_isr_warnings.is_some();
-        if is_settled
-            || !self.brokers.are_given()
-            || !Impact::of(metadata, &self.args.ids, &[], None).has_assumed
-        {
-            return;
-        }
-        let warnings = self.min_isr_warnings.insert(Vec::new());
-        let failed = |reason: &str| Failure::new(reason);
-        let found = self.brokers.find(metadata, failed).and_then(|client| {
-            // The request names its broker, so that no other one responds at a shared address.
-            let results = log_dirs::static_min_isrs(&client.connector, &client.listed);
-            Ok(block_on(async { Ok(results.await) })?)
-        });
-        let results = match found {
-            Ok(results) => results,
-            Err(failure) => {
-                let reason = failure.message.lines().next().unwrap_or_default();
-                warnings
-                    .push(format!("cannot read min.insync.replicas from the brokers: {reason}"));
-                return;
-            }
-        };
-        let mut failures = Vec::new();
-        for (id, result) in results {
-            match result {
-                // Any replica can become the leader, so the highest value decides.
-                Ok(value) => self.min_isr = self.min_isr.max(value),
-                Err(error) => failures.push((id, error)),
-            }
-        }
-        if let Some((_, first)) = failures.first() {
-            // Some brokers' values may make the command stricter than its guess, but never laxer.
-            self.min_isr.take_if(|highest| *highest < 2);
-            warnings.push(format!(
-                "cannot read min.insync.replicas from these brokers: {} ({})",
-                join_ids(failures.iter().map(|(id, _)| *id)),
-                first.message()
-            ));
-        }
     }
 }
 
@@ -291,6 +260,7 @@ fn print(
     impact: &Impact,
     quorum: Option<&QuorumLoss>,
     can_stop: bool,
+    unaccepted: &[i32],
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let noun = if args.ids.len() == 1 { "broker" } else { "brokers" };
@@ -315,9 +285,18 @@ fn print(
             &format!("the controller quorum would have {left}, but needs {majority}; {step}"),
         )?;
     }
+    let about_losses = if unaccepted.is_empty() {
+        "accepted".to_owned()
+    } else {
+        let ids = join_ids(unaccepted.iter().copied());
+        format!(
+            "first restore the copies of these brokers: {ids}; or use --accept-lost {}",
+            ids.replace(' ', "")
+        )
+    };
     for (all, step) in [
         (impact.single_copies, "start the other brokers".to_owned()),
-        (impact.lasting_single_copies, or_accept("replace the lost replicas")),
+        (impact.lasting_single_copies, about_losses.clone()),
     ] {
         if args.wait && all > 0 {
             say(out, &format!("{} would have only one copy; {step}", count(all, "partition")))?;
@@ -328,6 +307,8 @@ fn print(
         "with other replicas out of sync or stalled; start or restart their brokers first, or use --wait",
         out,
     )?;
+    let title = "with copies in failed directories or on unregistered brokers";
+    list(&impact.lost, &format!("{title}; {about_losses}"), out)?;
     let step = or_accept(if args.ids.len() > 1 {
         "stop fewer brokers at once, add replicas"
     } else {
@@ -341,12 +322,15 @@ fn list(all: &Partitions, title: &str, out: &mut dyn Write) -> Result<(), Failur
         say(out, &format!("{} {title}:", count(all.count, "partition")))?;
     }
     for it in all.partitions.iter().take(MAX_LINES) {
-        let effect = match (it.stalled_leader, it.remaining_isr.len()) {
-            (Some(leader), _) => {
-                format!("would take no writes, because its leader {leader} is behind")
+        let effect = match (it.stalled_leader, &it.cause, it.remaining_isr.len()) {
+            (Some(leader), ..) => {
+                format!(
+                    "would take no writes, because its leader {leader} may not learn of the stop"
+                )
             }
-            (None, 0) => "would go offline".to_owned(),
-            (None, left) => {
+            (None, Some(cause), _) => format!("would take no writes, because {cause}"),
+            (None, None, 0) => "would go offline".to_owned(),
+            (None, None, left) => {
                 format!("would have {left} in sync, below its minimum ISR of {}", it.min_isr)
             }
         };

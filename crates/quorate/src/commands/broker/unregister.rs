@@ -1,7 +1,7 @@
 //! `quorate broker unregister`. It uses only Kafka's APIs, so the leader can be Quorate or Java.
 
 use std::io::Write;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_admin::{Admin, block_on};
 use quorate_core::message::ErrorCode;
@@ -13,8 +13,12 @@ use serde_json::json;
 use super::{Change, warn};
 use crate::failure::Failure;
 use crate::progress::printer;
-use crate::terminal::say;
+use crate::terminal::{note, say};
 use crate::units::count;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The leader can still be holding the last Fetch of a stopped broker, for less than this time.
+const LAST_FETCH_MS: i64 = 1000;
 
 /// Removes retired brokers from the cluster. Drain and stop them first.
 #[derive(Debug, clap::Args)]
@@ -42,11 +46,38 @@ pub(super) fn check_registered(metadata: &Metadata, ids: &[i32]) -> Result<(), F
         .next(format!("the registered brokers are: {known}")))
 }
 
+/// A broker that has just stopped still counts as a live observer for a few seconds.
+fn wait_until_silent(admin: &Admin, ids: &[i32], timeout: Duration) -> Result<(), Failure> {
+    let started = Instant::now();
+    let mut first_fetch = None;
+    loop {
+        let quorum = block_on(admin.leader())?;
+        let observers = ids.iter().flat_map(|id| quorum.live_observers(*id));
+        let Some(fetched) = observers.map(|observer| observer.last_fetch_timestamp).max() else {
+            return Ok(());
+        };
+        if first_fetch.is_none() {
+            note("waiting a few seconds, to see whether the brokers have stopped");
+        }
+        // One that keeps fetching is running, so waiting would not help.
+        let first = *first_fetch.get_or_insert(fetched);
+        if fetched.saturating_sub(first) > LAST_FETCH_MS || started.elapsed() >= timeout {
+            return Ok(());
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
 pub(super) fn run(admin: &Admin, args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let Change { ids, flags } = &args.change;
-    let metadata = Mirror::default().read(admin, Duration::from_secs(flags.timeout), &printer())?;
+    let timeout = Duration::from_secs(flags.timeout);
+    if !args.force {
+        wait_until_silent(admin, ids, timeout)?;
+    }
+    let quorum = block_on(admin.leader())?;
+    let metadata = Mirror::default().read(admin, timeout, &printer())?;
     check_registered(&metadata, ids)?;
-    let (quorum, mut obstacles) = (block_on(admin.leader())?, Vec::new());
+    let mut obstacles = Vec::new();
     for &id in ids {
         let replicas = metadata.partitions(None).filter(|it| it.replicas().contains(&id)).count();
         if replicas > 0 {
@@ -57,8 +88,8 @@ pub(super) fn run(admin: &Admin, args: &Args, out: &mut dyn Write) -> Result<(),
             obstacles.push((format!("broker {id} is running"), "stop it first".to_owned()));
         } else if quorum.live_observers(id).next().is_some() {
             // A broker is fenced while it starts.
-            let problem = format!("broker {id} is fenced, but has just fetched metadata");
-            obstacles.push((problem, "stop it, and try again in a few seconds".to_owned()));
+            let problem = format!("broker {id} is fenced, but keeps fetching metadata");
+            obstacles.push((problem, "stop it first".to_owned()));
         }
     }
     if let Some((problem, step)) = obstacles.first().filter(|_| !args.force) {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_admin::{Connection, Connector, Endpoint, block_on, log_dirs};
+use quorate_core::wording::join_ids;
 use quorate_maintenance::plans::Addresses;
 use quorate_metadata::Metadata;
 
@@ -42,7 +43,52 @@ impl BrokerClient {
     }
 }
 
+/// The `min.insync.replicas` in the files of the running brokers.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MinIsrReading {
+    /// The highest value. Any replica can become the leader, so that one decides.
+    pub(crate) value: Option<usize>,
+    /// The reason why some or all brokers were not read.
+    pub(crate) warning: Option<String>,
+}
+
 impl Brokers {
+    /// Asks all running brokers for the minimum ISR in their files.
+    pub(crate) fn read_min_isr(&self, metadata: &Metadata) -> MinIsrReading {
+        let failed = |reason: &str| Failure::new(reason);
+        let found = self.find(metadata, failed).and_then(|client| {
+            // The request names its broker, so that no other one responds at a shared address.
+            let results = log_dirs::static_min_isrs(&client.connector, &client.listed);
+            Ok(block_on(async { Ok(results.await) })?)
+        });
+        let results = match found {
+            Ok(results) => results,
+            Err(failure) => {
+                let reason = failure.message.lines().next().unwrap_or_default();
+                let warning = format!("cannot read min.insync.replicas from the brokers: {reason}");
+                return MinIsrReading { value: None, warning: Some(warning) };
+            }
+        };
+        let mut reading = MinIsrReading::default();
+        let mut failures = Vec::new();
+        for (id, result) in results {
+            match result {
+                Ok(value) => reading.value = reading.value.max(Some(value)),
+                Err(error) => failures.push((id, error)),
+            }
+        }
+        if let Some((_, first)) = failures.first() {
+            // Some brokers' values may make a command stricter than its guess, but never laxer.
+            reading.value.take_if(|highest| *highest < 2);
+            reading.warning = Some(format!(
+                "cannot read min.insync.replicas from these brokers: {} ({})",
+                join_ids(failures.iter().map(|(id, _)| *id)),
+                first.message()
+            ));
+        }
+        reading
+    }
+
     /// Asks one broker for the others. `failed` explains a reason why none responds.
     pub(crate) fn find(
         &self,

@@ -7,20 +7,20 @@ use quorate_admin::{Admin, Connector, Endpoint, block_on, log_dirs};
 use quorate_core::message::ErrorCode;
 use quorate_maintenance::condition::Permission;
 use quorate_maintenance::electing::name;
-use quorate_maintenance::plans::{Memory, Stage, State, StoredPlan};
-use quorate_maintenance::unfit::{Unfit, awaited_heartbeats};
+use quorate_maintenance::outlook::{Outlook, awaited_heartbeats};
+use quorate_maintenance::plans::{Memory, Outcome, Stage, State, StoredPlan};
 use quorate_metadata::Metadata;
 use quorate_offline::replay::quorum::Mirror;
 use quorate_wire::message::{
-    AlterPartitionReassignmentsRequest, DescribedPlan, ElectLeadersRequest, ElectLeadersTopic,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResource, IncrementalAlterableConfig,
-    ReassignablePartition, ReassignableTopic,
+    AlterPartitionReassignmentsRequest, DescribeBrokersResponse, DescribedPlan,
+    ElectLeadersRequest, ElectLeadersTopic, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResource, IncrementalAlterableConfig, ReassignablePartition,
+    ReassignableTopic,
 };
 use quorate_wire::metadata::ConfigRecord;
 
 use super::brokers::{BrokerClient, other_cluster};
 use super::sizes::{Survey, unreadable};
-use super::status::Outcome;
 use crate::client::{Brokers, Controllers, Prefer};
 use crate::commands::broker::read_view;
 use crate::failure::Failure;
@@ -133,17 +133,20 @@ impl Cluster {
         Ok(Survey::new(self.find_brokers(metadata, unreadable)?, metadata))
     }
 
-    /// Returns the running brokers that may receive no replicas. After a failover, that takes until
-    /// each has sent a current heartbeat.
-    pub(super) fn unfit_receivers(&self, metadata: &Metadata) -> Result<Unfit, Failure> {
+    /// Returns the leader's view, once it knows which brokers may receive replicas. After a failover,
+    /// that takes until each has sent a current heartbeat.
+    pub(super) fn settled_view(
+        &self,
+        metadata: &Metadata,
+    ) -> Result<Option<DescribeBrokersResponse>, Failure> {
         let started = std::time::Instant::now();
         let mut is_reported = false;
         loop {
             let view = read_view(&self.admin)?;
-            let unfit = Unfit::new(view.as_ref(), metadata, Permission::Receive);
-            let undecided = unfit.undecided();
+            let undecided =
+                Outlook::of_view(metadata, view.as_ref()).undecided(Permission::Receive);
             if undecided.is_empty() || started.elapsed() >= self.timeout {
-                return Ok(unfit);
+                return Ok(view);
             }
             if !is_reported {
                 note(&format!("waiting for {}", awaited_heartbeats(&undecided)));

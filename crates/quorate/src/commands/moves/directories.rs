@@ -270,6 +270,10 @@ fn carry_out(
         Step::Done => Outcome::Done,
         Step::Continue => moving,
         Step::Wait => Outcome::Pending("waits for free space in its directories".to_owned()),
+        Step::Skip(obstacle @ Obstacle::LostTarget) => Outcome::Skipped(format!(
+            "{obstacle}. Restart broker {broker} now: Kafka leaves the partition's retention off \
+             until then, so it grows without limit"
+        )),
         Step::Skip(obstacle) => Outcome::Skipped(obstacle.to_string()),
         Step::Start(directory) => match assign(directory)? {
             None => moving,
@@ -294,7 +298,7 @@ impl Queue {
         now: Duration,
         error: &quorate_admin::Error,
     ) -> Result<Outcome, Failure> {
-        self.progress = Progress::new(now);
+        self.progress.interrupt(now);
         if self.absent_since.get_or_insert_with(Instant::now).elapsed() < ABSENCE {
             return Ok(Outcome::Pending(format!("waits for the broker: {}", error.message())));
         }

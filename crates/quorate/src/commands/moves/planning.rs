@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 
 use quorate_balance::{Layout, MAX_LAYOUT_BYTES};
 use quorate_maintenance::flags::DRAINING;
+use quorate_maintenance::min_isr::{Files, MinIsrs};
 use quorate_maintenance::planning::Task;
 use quorate_maintenance::planning::proposal::{
     Draft, ELECT, Evidence, Findings, Proposal, Request, propose,
 };
-use quorate_maintenance::plans::{DEFAULT_RATE, Placements, config_record};
+use quorate_maintenance::plans::{DEFAULT_RATE, LastPlan, Placements, config_record};
 use quorate_metadata::{BROKER_RESOURCE, Metadata};
 use serde_json::{Value, json};
 
@@ -37,7 +38,8 @@ pub(super) struct Options {
     /// Bytes per second for each receiving broker, such as 52428800 or 50MiB.
     #[arg(long, value_name = "BYTES", default_value_t = DEFAULT_RATE, value_parser = crate::units::rate)]
     pub(super) rate: u64,
-    /// The min.insync.replicas in the brokers' files, for topics without a dynamic value.
+    /// The min.insync.replicas in the brokers' files, for topics without a dynamic value
+    /// [default: with --bootstrap-server, the highest that a broker reports]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     min_isr: Option<u16>,
     /// Do not ask before storing the plan.
@@ -104,19 +106,26 @@ impl Options {
         let metadata = cluster.metadata()?;
         let disks = survey.as_ref().map(|survey| survey.findings(&metadata));
         let topics = scope.select(metadata.topics(None).map(|topic| topic.name()))?;
+        let mut warnings = Vec::new();
+        let mut min_isr = self.min_isr.map(usize::from);
+        let should_read = min_isr.is_none() && cluster.brokers.are_given();
+        if should_read && MinIsrs::new(&metadata, Files::default()).needs_files() {
+            let reading = cluster.brokers.read_min_isr(&metadata);
+            min_isr = reading.value;
+            warnings.extend(reading.warning);
+        }
         let request = Request {
             task,
             seed: RandomState::new().hash_one(()),
             rate: self.rate,
-            min_isr: self.min_isr.map(usize::from),
+            min_isr,
             topics: Some(&topics),
             traffic: scope.traffic,
             allows_mixed_racks: scope.allow_mixed_racks,
         };
-        let unfit = cluster.unfit_receivers(&metadata)?;
-        let evidence = Evidence { metadata: &metadata, unfit, disks: disks.as_ref() };
+        let view = cluster.settled_view(&metadata)?;
+        let evidence = Evidence { metadata: &metadata, view: view.as_ref(), disks: disks.as_ref() };
         note_if_large(metadata.partition_count());
-        let mut warnings = Vec::new();
         let proposal = propose(&request, evidence, &mut warnings);
         warn(&warnings);
         let Proposal { draft, stored } = proposal?;
@@ -149,6 +158,8 @@ impl Options {
             survey.iter().try_for_each(|survey| place(survey, &draft.placements))?;
             records.extend(stored.store(&cluster.metadata()?, self.rate, now_ms()));
             report["planId"] = json!(stored.id);
+        } else {
+            records.extend(LastPlan::forget(&metadata));
         }
         // The controller decides about each resource apart, and a refused plan must leave no mark.
         cluster.alter(&records, true)?;
@@ -172,7 +183,7 @@ impl Options {
             status::print_end(Some(outcome), false, out)?;
         }
         self.finish(&report, out)?;
-        outcome.check()?;
+        status::check(outcome)?;
         check_reached(task, &cluster.metadata()?)
     }
 
@@ -196,11 +207,12 @@ impl Options {
     /// Writes the file, and prints the text. Returns the JSON report, which repeats the `warnings`.
     fn show_draft(
         &self,
-        Draft { layout, plan, placements }: &Draft,
+        draft: &Draft,
         has_sizes: bool,
         mut warnings: Vec<String>,
         out: &mut dyn Write,
     ) -> Result<Value, Failure> {
+        let Draft { layout, plan, placements, .. } = draft;
         let shown = warnings.len();
         if let Some(file) = &self.output {
             if self.prints_plan() {
@@ -225,7 +237,7 @@ impl Options {
         }
         warn(&warnings[shown..]);
         let out = if self.prints_plan() { &mut io::stderr() } else { out };
-        self.preview(layout, plan, has_sizes, &warnings, out)
+        self.preview(draft, has_sizes, &warnings, out)
     }
 }
 

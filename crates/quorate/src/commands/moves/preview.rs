@@ -3,7 +3,8 @@
 use std::io::Write;
 
 use quorate_admin::format_age;
-use quorate_balance::{BrokerState, Layout, Plan};
+use quorate_balance::BrokerState;
+use quorate_maintenance::planning::proposal::Draft;
 use quorate_maintenance::planning::risks::{expected_seconds, full_brokers};
 use quorate_maintenance::plans::arrivals;
 use serde_json::{Value, json};
@@ -22,8 +23,7 @@ impl Options {
     /// Prints the text, and returns the JSON report.
     pub(super) fn preview(
         &self,
-        layout: &Layout,
-        plan: &Plan,
+        Draft { layout, plan, held, .. }: &Draft,
         is_measured: bool,
         warnings: &[String],
         out: &mut dyn Write,
@@ -86,7 +86,10 @@ impl Options {
             let time = seconds.map_or("no end".to_owned(), |it| {
                 format!("about {}", format_age(it.max(10).cast_signed().saturating_mul(1000)))
             });
-            let rate = format!("at {}/s for each receiving broker", bytes(self.rate));
+            let mut rate = format!("at {}/s for each receiving broker", bytes(self.rate));
+            if let Some((waiting, _)) = held {
+                rate += &format!(", not counting the wait of {}", count(*waiting as u64, "move"));
+            }
             say(
                 out,
                 &match (plan.moves.is_empty(), has_sizes) {
@@ -106,6 +109,7 @@ impl Options {
             "newReplicas": copies,
             "bytes": has_sizes.then_some(copied),
             "expectedSeconds": seconds.filter(|_| has_sizes),
+            "waitingMoves": held.map_or(0, |(waiting, _)| waiting),
             "rate": self.rate,
             "warnings": warnings,
             "planId": null,

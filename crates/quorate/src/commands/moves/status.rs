@@ -2,11 +2,11 @@
 
 use std::io::{self, IsTerminal as _, Write};
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_admin::format_age;
 use quorate_core::wording::join_ids;
-use quorate_maintenance::plans::{Sizes, Stage, StoredPlan};
+use quorate_maintenance::plans::{LastPlan, Outcome, Sizes, StoredPlan};
 use quorate_metadata::Metadata;
 use quorate_server::plan_as_json;
 use quorate_wire::message::{DescribedMove, DescribedPlan};
@@ -24,40 +24,25 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(12);
 const BAR_WIDTH: usize = 24;
 
-/// The bytes that each running move has lacked before and after a pause, if they are known.
-type Gaps = Vec<Option<[u64; 2]>>;
-
-/// The moves of a plan, according to the metadata.
-#[derive(Clone, Copy, Default, serde::Serialize)]
-pub(super) struct Outcome {
-    total: i32,
-    done: i32,
-    deleted: i32,
-    running: i32,
+/// The bytes that the new replicas of a running move lack.
+#[derive(Clone, Copy)]
+struct Gap {
+    bytes: u64,
+    /// It is not known for a move that began after the first sample.
+    shrinks: Option<bool>,
 }
 
-impl Outcome {
-    pub(super) fn of(plan: &StoredPlan, metadata: &Metadata) -> Outcome {
-        let mut outcome = Outcome::default();
-        for stage in plan.moves.iter().map(|it| it.stage(metadata.partition(it.id))) {
-            outcome.total += 1;
-            outcome.done += i32::from(stage == Stage::Done);
-            outcome.deleted += i32::from(stage == Stage::Deleted);
-            outcome.running += i32::from(stage == Stage::Running);
-        }
-        outcome
-    }
+/// The gap of each running move, if it is known.
+type Gaps = Vec<Option<Gap>>;
 
-    pub(super) fn check(self) -> Result<(), Failure> {
-        match self.total - self.done - self.deleted {
-            0 => Ok(()),
-            left => Err(Failure::new(format!(
-                "{left} of {} moves were cancelled or skipped",
-                self.total
-            ))
-            .next("`quorate moves` and the audit log have the reasons; plan again to see what is left")),
-        }
+/// Fails unless all moves have reached their purpose.
+pub(super) fn check(outcome: Outcome) -> Result<(), Failure> {
+    let left = outcome.unfinished();
+    if left == 0 {
+        return Ok(());
     }
+    Err(Failure::new(format!("{left} of {} moves were cancelled or skipped", outcome.total))
+        .next("the audit log has the reasons; plan again to see what is left"))
 }
 
 /// Under a leader that does not execute plans, this derives what it can from the metadata.
@@ -98,18 +83,13 @@ pub(super) fn print(
     let mut plan = plan.unwrap_or_default();
     if plan.state.is_empty() {
         plan.notes.extend(Some(plan.problem).filter(|it| !it.is_empty()));
-        return match flags.json {
-            true => {
-                say(out, &json!({ "plan": null, "ended": null, "notes": plan.notes }).to_string())
-            }
-            false => print_end(None, false, out).and_then(|()| print_notes(&plan.notes, out)),
-        };
+        return print_without_plan(cluster, plan.notes, flags, out);
     }
     if flags.json {
         let mut object = plan_as_json(&plan);
         for (index, gap) in gaps.into_iter().enumerate() {
-            if let Some([before, now]) = gap {
-                object["moves"][index]["gap"] = json!({ "bytes": now, "shrinks": now < before });
+            if let Some(Gap { bytes, shrinks }) = gap {
+                object["moves"][index]["gap"] = json!({ "bytes": bytes, "shrinks": shrinks });
             }
         }
         return say(
@@ -144,10 +124,12 @@ pub(super) fn print(
             match gaps.get(index) {
                 None => "-".to_owned(),
                 Some(None) => "not known".to_owned(),
-                Some(Some([_, 0])) => "none".to_owned(),
-                Some(Some([before, now])) => {
-                    bytes(*now) + if now < before { ", shrinking" } else { ", not shrinking" }
-                }
+                Some(Some(Gap { bytes: 0, .. })) => "none".to_owned(),
+                Some(Some(gap)) => match gap.shrinks {
+                    Some(true) => bytes(gap.bytes) + ", shrinking",
+                    Some(false) => bytes(gap.bytes) + ", not shrinking",
+                    None => bytes(gap.bytes) + ", just started",
+                },
             },
         ]
     }));
@@ -157,6 +139,38 @@ pub(super) fn print(
     table(&rows, out)?;
     let gap = if gaps.is_empty() { "--bootstrap-server measures the gaps; " } else { "" };
     say(out, &format!("note: {gap}`quorate moves rate` changes the rate"))
+}
+
+/// Reports how the last plan has ended. With `--wait`, that decides the exit code, however late the
+/// command runs.
+fn print_without_plan(
+    cluster: &mut Cluster,
+    mut notes: Vec<String>,
+    flags: &Flags,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    let last = match cluster.metadata() {
+        Ok(metadata) => LastPlan::read(&metadata),
+        Err(failure) if flags.wait => return Err(failure),
+        // The progress needs fewer permissions than the metadata log.
+        Err(failure) => {
+            let reason = failure.message.lines().next().unwrap_or_default();
+            notes.push(format!("the result of the last plan was not read: {reason}"));
+            None
+        }
+    };
+    let outcome = last.as_ref().map(|last| last.outcome);
+    if flags.json {
+        say(out, &json!({ "plan": null, "ended": outcome, "notes": notes }).to_string())?;
+    } else {
+        print_end(None, false, out)?;
+        if let Some(LastPlan { id, kind, outcome }) = &last {
+            let result = describe_outcome(*outcome);
+            say(out, &format!("the last plan, {id} ({}), has ended: {result}", kind.name()))?;
+        }
+        print_notes(&notes, out)?;
+    }
+    outcome.filter(|_| flags.wait).map_or(Ok(()), check)
 }
 
 fn print_notes(notes: &[String], out: &mut dyn Write) -> Result<(), Failure> {
@@ -170,6 +184,7 @@ fn describe_with_gaps(
     mut survey: Survey,
     metadata: &Metadata,
 ) -> Result<(Option<DescribedPlan>, Gaps), Failure> {
+    let started = Instant::now();
     survey.refresh_all(metadata)?;
     let first = survey.latest();
     note(&format!("measuring for {} s", SAMPLE_INTERVAL.as_secs()));
@@ -181,8 +196,15 @@ fn describe_with_gaps(
     }
     let plan = describe(cluster)?;
     let running = plan.iter().flat_map(|plan| &plan.moves);
-    let gaps =
-        running.map(|running| Some([gap(&first, running)?, gap(&second, running)?])).collect();
+    let measured_ms = i64::try_from(started.elapsed().as_millis()).unwrap_or(i64::MAX);
+    let measure = |running: &DescribedMove| {
+        let bytes = gap(&second, running)?;
+        if running.age_ms < measured_ms {
+            return Some(Gap { bytes, shrinks: None });
+        }
+        Some(Gap { bytes, shrinks: Some(bytes < gap(&first, running)?) })
+    };
+    let gaps = running.map(measure).collect();
     Ok((plan, gaps))
 }
 
@@ -255,7 +277,10 @@ pub(super) fn follow(cluster: &mut Cluster, plan: &StoredPlan) -> Result<Outcome
         }
         (shown, explained) = (line, reason.clone());
     }
-    Ok(Outcome::of(plan, &cluster.metadata()?))
+    let metadata = cluster.metadata()?;
+    // Others can have moved its partitions since its end.
+    let last = LastPlan::read(&metadata).filter(|last| last.id == plan.id);
+    Ok(last.map_or_else(|| Outcome::of(plan, &metadata), |last| last.outcome))
 }
 
 pub(super) fn print_end(
@@ -266,13 +291,19 @@ pub(super) fn print_end(
     let line = match outcome {
         _ if is_json => json!({ "plan": null, "ended": outcome }).to_string(),
         None => "no plan is stored".to_owned(),
-        Some(Outcome { total, done, deleted, running }) => {
-            let rest =
-                [(deleted, "in deleted topics"), (running, "left as ordinary reassignments")];
-            let rest =
-                rest.iter().filter(|it| it.0 > 0).map(|(count, text)| format!(", {count} {text}"));
-            format!("the plan has ended: {done} of {total} moves done{}", String::from_iter(rest))
-        }
+        Some(outcome) => format!("the plan has ended: {}", describe_outcome(outcome)),
     };
     say(out, &line)
+}
+
+fn describe_outcome(Outcome { total, done, deleted, running }: Outcome) -> String {
+    let mut text = format!("{done} of {total} moves done");
+    for (count, state) in
+        [(deleted, "in deleted topics"), (running, "left as ordinary reassignments")]
+    {
+        if count > 0 {
+            text += &format!(", {count} {state}");
+        }
+    }
+    text
 }

@@ -10,7 +10,7 @@ use quorate_wire::metadata::MetadataRecord;
 
 use super::BROKERS;
 use crate::brokers::KafkaCluster;
-use crate::brokers::requests::create_topic;
+use crate::brokers::requests::{configure_broker, create_topic};
 use crate::case::{Case, Stage};
 use crate::interop::BROKER_VERSIONS;
 
@@ -47,11 +47,16 @@ fn without_switching(stage: &Stage, release: &Release) -> Result<String> {
     check("broker can-stop 11", &by_broker, 1, &["below its minimum ISR of 3"])?;
     let texts =
         ["No problems found. ", "3 brokers, 4 partitions", "the minimum ISR was not checked"];
-    check("doctor", &by_broker, 0, &texts)?;
+    check("doctor", &by_controller, 0, &texts)?;
+    check("doctor", &by_broker, 1, &["lowered-min-isr: ", "=3, but an upgrade", "lower it to 1"])?;
+    check("topic replicas orders --factor 2 --dry-run", &by_broker, 1, &["min.insync.replicas=3"])?;
     cluster.end(11, End::Terminate)?;
-    check("doctor", &by_broker, 0, &["Waiting for replicas", "Info: broker 11 is fenced"])?;
+    check("doctor", &by_controller, 0, &["Waiting for replicas", "Info: broker 11 is fenced"])?;
+    check("doctor", &by_broker, 1, &["under-min-isr: ", "(orders-0, orders-1, orders-2)"])?;
     cluster.end(13, End::Terminate)?;
-    check("doctor", &by_broker, 1, &["offline-partitions: ", "(solo-0)", "single-copy: "])?;
+    check("doctor", &by_controller, 1, &["offline-partitions: ", "(solo-0)", "single-copy: "])?;
+    configure_broker(&cluster, 12, "min.insync.replicas", Some("2"))?;
+    check("doctor", &by_broker, 1, &["=3, but a dynamic config lowers it to 2"])?;
     Ok("can-stop has read the minimum, and doctor has found the offline partition".to_owned())
 }
 

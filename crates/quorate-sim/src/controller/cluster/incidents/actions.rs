@@ -83,6 +83,7 @@ impl Cluster {
         for id in new.adding.iter().filter(|id| !old.adding.contains(id)) {
             self.verify(NO_HARM, self.check_receiver(run, *id));
         }
+        self.note_election(run, key, old, new);
         if new.has_gone_offline(old) {
             run.taken_offline.insert(old.leader, (key, self.now));
         }

@@ -1,5 +1,5 @@
 //! The judge of approvals. After a stop that `can-stop` has approved, and with no further fault, no
-//! partition of that broker loses its writes beyond what the command has announced. In a cluster that
+//! partition of that broker loses its writes beyond what the operator has accepted. In a cluster that
 //! nothing has disturbed, the command approves.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +22,8 @@ pub(super) struct Approval {
     partitions: BTreeMap<PartitionKey, Micros>,
     /// The brokers with a fault that no controller could have seen yet.
     hidden: BTreeSet<usize>,
+    /// The ends of each such link.
+    hidden_links: Vec<[usize; 2]>,
     has_stopped: bool,
     was_slow: bool,
     was_misled: bool,
@@ -31,8 +33,13 @@ impl Cluster {
     pub(super) fn on_approval(&mut self, run: &mut Run, broker: usize, impact: &Impact) {
         let model = self.timeline.latest();
         let key_of = |own: &Affected| Some((model.topic_id(&own.topic)?, own.partition));
+        // The operator accepts what follows from the replication factor, whatever is announced.
+        let is_unavoidable = |key: &PartitionKey| {
+            let replicas = &model.partitions[key].replicas;
+            replicas.iter().filter(|id| **id != broker_id(broker)).count() < model.min_isr(*key)
+        };
         let mut announced =
-            BTreeSet::from_iter(impact.unavoidable.partitions.iter().filter_map(key_of));
+            BTreeSet::from_iter(model.partitions.keys().copied().filter(is_unavoidable));
         // A leader that has stalled, or has not learned of its fencing, can take writes for a while.
         let keeps_up = |id: &&i32| run.truth.brokers[broker_index(**id)].far_behind.since.is_none();
         let is_below_minimum = |key: &PartitionKey| {
@@ -52,18 +59,46 @@ impl Cluster {
         let visible_since = self.now.saturating_sub(run.timers().notice());
         let hidden = (0..self.brokers.len()).filter(|index| {
             let mut faults = run.faults.of_broker(*index, self.now);
-            let is_faulty = faults.any(|fault| fault != BrokerFault::Unreadable);
+            let is_faulty = faults
+                .any(|fault| !matches!(fault, BrokerFault::Unreadable | BrokerFault::BrokenLink));
             is_faulty && !run.truth.brokers[*index].symptom.holds_since(visible_since)
         });
+        let broken = run.faults.links.iter().filter(|(_, until)| self.now < *until);
+        let hidden_links =
+            broken.map(|(ends, _)| *ends).filter(|ends| !self.is_link_known(run, *ends));
         run.approval = Some(Approval {
             broker,
             at: self.now,
             partitions: partitions.collect(),
             hidden: hidden.collect(),
+            hidden_links: hidden_links.collect(),
             has_stopped: false,
             was_slow: false,
             was_misled: false,
         });
+    }
+
+    /// Whether an ISR shows a broken link, or has shown it to the active controller for long and
+    /// without any other explanation.
+    fn is_link_known(&self, run: &Run, [first, second]: [usize; 2]) -> bool {
+        let timers = run.timers();
+        let truth = &run.truth;
+        let is_only_cause = run.faults.has_only_links()
+            && run
+                .faults
+                .links
+                .iter()
+                .all(|(ends, _)| ends.contains(&first) && ends.contains(&second))
+            && truth.brokers.iter().all(|own| own.stopped_at.is_none());
+        [(first, second), (second, first)].into_iter().any(|(leader, follower)| {
+            let lacks = truth.brokers[leader].lacks[&broker_id(follower)];
+            let was_long = lacks.latest().is_some_and(|(began, ended)| {
+                let is_same_fault = run.faults.latest.is_some_and(|latest| latest <= began);
+                is_same_fault && truth.leader_since <= began && began + 2 * timers.lag <= ended
+            });
+            lacks.holds_since(self.now.saturating_sub(timers.notice()))
+                || (was_long && is_only_cause)
+        })
     }
 
     pub(super) fn on_refusal(&mut self, run: &Run, id: i32) {
@@ -107,7 +142,12 @@ impl Cluster {
             if *unexplained <= limit {
                 continue;
             }
-            if replicas.any(|index| approval.hidden.contains(&index)) {
+            let has_both = |ends: &[usize; 2]| {
+                ends.iter().all(|end| replicas.clone().any(|index| index == *end))
+            };
+            if approval.hidden_links.iter().any(has_both)
+                || replicas.any(|index| approval.hidden.contains(&index))
+            {
                 if !std::mem::replace(&mut approval.was_misled, true) {
                     self.count(Extra::HiddenAtStop);
                 }

@@ -3,6 +3,9 @@
 use std::collections::BTreeSet;
 
 use quorate_admin::{ClusterReport, Evidence, FindingKind, QuorumDescription, Survey, assess};
+use quorate_controller::describe_metadata;
+use quorate_maintenance::condition::{Condition, Permission};
+use quorate_maintenance::min_isr::Files;
 use quorate_wire::message::{
     DescribeBrokersResponse, DescribeQuorumRequest, DescribeQuorumRequestTopic,
     DescribeReplicaResponse,
@@ -34,11 +37,22 @@ pub(super) struct Diagnosis {
     /// Each cause, once for each node that it names. The node -1 is none.
     pub(super) findings: BTreeSet<(FindingKind, i32)>,
     pub(super) voters: Vec<i32>,
+    /// The brokers that elections do not pass over.
+    pub(super) working: BTreeSet<i32>,
+    /// The time at which the round began.
+    pub(super) began: Micros,
 }
 
 impl Diagnosis {
     pub(super) fn names(&self, node: i32) -> bool {
         self.findings.iter().any(|(_, named)| *named == node)
+    }
+
+    /// Whether a finding says that a broker cannot be relied on as a leader.
+    pub(super) fn blames(&self, broker: i32) -> bool {
+        use FindingKind::{IsolatedLeader, StalledBroker, UnstableBroker};
+        let kinds = [StalledBroker, IsolatedLeader, UnstableBroker];
+        kinds.iter().any(|kind| self.findings.contains(&(*kind, broker)))
     }
 
     pub(super) fn has(&self, kind: FindingKind) -> bool {
@@ -108,8 +122,18 @@ impl Cluster {
             }
         }
         let down = view.health.as_ref().map(|health| health.down.clone()).unwrap_or_default();
+        let working = view
+            .brokers
+            .iter()
+            .filter(|broker| Condition::from_name(&broker.condition).permits(Permission::Lead));
+        let working = working.map(|broker| broker.broker_id).collect();
         let mut evidence = Evidence::new(&survey, Some(&leader));
         evidence.cluster = ClusterReport::of_leader(&survey, &leader, *view);
+        // The operator passes --bootstrap-server.
+        if evidence.cluster.lacks_min_isr() {
+            let files = Files { brokers: Some(run.shape.min_isr), controller: None };
+            evidence.cluster.replace_min_isr(&describe_metadata(&run.mirror.committed(), files));
+        }
         let assessment = assess(&evidence);
 
         let known = run.doctor.diagnosis.take().map(|old| old.findings).unwrap_or_default();
@@ -121,6 +145,7 @@ impl Cluster {
             if nodes.iter().any(|node| !known.contains(&(cause.kind, *node))) {
                 let text = format!("{}: {}", cause.kind.code(), cause.cause());
                 run.timeline.add(self.now, "finding", text);
+                self.on_finding(cause.kind);
             }
             findings.extend(nodes.into_iter().map(|node| (cause.kind, node)));
         }
@@ -132,7 +157,10 @@ impl Cluster {
             is_healthy: assessment.verdict.is_healthy(),
             findings,
             voters: leader.voters().ids().collect(),
+            working,
+            began: run.doctor.started_at,
         };
+        self.judge_elections(run, &diagnosis);
         self.judge_verdict(run, &diagnosis);
         run.doctor.diagnosis = Some(diagnosis);
     }

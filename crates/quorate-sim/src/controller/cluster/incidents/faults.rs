@@ -27,6 +27,8 @@ pub(super) struct Period {
 #[derive(Default)]
 pub(super) struct Faults {
     brokers: Vec<(Period, BrokerFault)>,
+    /// The two brokers of each broken link, and the end of that fault.
+    pub(super) links: Vec<([usize; 2], Micros)>,
     /// These include the restarts of controllers.
     voters: Vec<Period>,
     /// The same periods, up to the latest time at which the node can be running again.
@@ -50,6 +52,11 @@ impl Faults {
         own.map(|(_, fault)| *fault)
     }
 
+    /// Whether all faults of brokers so far were those of links.
+    pub(super) fn has_only_links(&self) -> bool {
+        self.brokers.iter().all(|(_, fault)| *fault == BrokerFault::BrokenLink)
+    }
+
     pub(super) fn has(&self, index: usize, fault: BrokerFault, now: Micros) -> bool {
         self.of_broker(index, now).any(|own| own == fault)
     }
@@ -69,6 +76,12 @@ impl Cluster {
         let now = self.now;
         match event {
             Event::Broker { index, fault, until } => self.break_broker(run, index, fault, until),
+            Event::Link { leader, follower, is_mutual, until } => {
+                self.break_link(run, leader, follower, until);
+                if is_mutual {
+                    self.break_link(run, follower, leader, until);
+                }
+            }
             Event::Voter { node, fault, mut until } => {
                 // The end of a shorter isolation would restore its link to the other isolated node.
                 if fault == VoterFault::Isolation {
@@ -97,6 +110,18 @@ impl Cluster {
             Event::Failover(kind) => self.fail_over(run, facts, kind),
             Event::Task(task) => run.operator.add(task),
         }
+    }
+
+    fn break_link(&mut self, run: &mut Run, leader: usize, follower: usize, until: Micros) {
+        let now = self.now;
+        let text =
+            format!("broker {} cannot reach broker {}", broker_id(follower), broker_id(leader));
+        run.timeline.fault(now, text, until);
+        extend(self.brokers[follower].cut_off.entry(broker_id(leader)).or_default(), until);
+        let period = Period { node: follower, from: now, until };
+        run.faults.brokers.push((period, BrokerFault::BrokenLink));
+        run.faults.links.push(([leader, follower], until));
+        run.faults.latest = Some(now);
     }
 
     fn break_voter(&mut self, run: &mut Run, period: Period, action: Action) {
@@ -190,6 +215,7 @@ impl Cluster {
             BrokerFault::NoFetches => extend(&mut outages.fetches, until),
             // Others look these up in the list of faults.
             BrokerFault::SlowDisk | BrokerFault::Unreadable => {}
+            BrokerFault::BrokenLink => unreachable!("a link is an event of its own"),
         }
     }
 

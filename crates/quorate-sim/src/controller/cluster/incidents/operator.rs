@@ -3,20 +3,26 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use quorate_admin::FindingKind;
+use quorate_maintenance::flags::DEMOTED;
+use quorate_maintenance::min_isr::{Files, lowered};
+use quorate_maintenance::plans::config_record;
 use quorate_maintenance::stopping::decision::{Decision, Evidence, Question, Silences, examine};
+use quorate_metadata::features::{ELIGIBLE_LEADER_REPLICAS, METADATA_VERSION};
 use quorate_wire::message::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-    DescribeBrokersResponse,
+    DescribeBrokersResponse, FeatureUpdateKey, UpdateFeaturesRequest,
 };
 
 use super::Run;
+use super::plans::flag;
 use crate::clock::{Micros, SECOND};
 use crate::controller::broker::{Phase, broker_id};
 use crate::controller::cluster::Cluster;
 use crate::controller::cluster::network::Caller;
 use crate::controller::incidents::script::Task;
-use crate::controller::incidents::shape::{Shape, Topic};
-use crate::controller::model::UNCLEAN_ELECTION;
+use crate::controller::incidents::shape::{Shape, Topic, UPGRADED_VERSION};
+use crate::controller::model::{BROKER_RESOURCE, MIN_ISR, UNCLEAN_ELECTION};
 use crate::controller::rpc::{Body, Request, Response, code};
 use crate::counters::Extra;
 use crate::facts::Facts;
@@ -51,6 +57,8 @@ enum Step {
     Restarting(usize),
     /// A command waits for the view of the brokers, and then plans.
     Planning(Task),
+    /// The cluster default of the minimum ISR is being set before an upgrade.
+    Upgrading,
 }
 
 /// One invocation of `can-stop`.
@@ -108,6 +116,7 @@ impl Cluster {
                 }
                 Step::Idle
             }
+            Step::Upgrading => self.upgrade(run, facts),
         };
     }
 
@@ -117,10 +126,20 @@ impl Cluster {
         match task {
             Task::Roll => self.ask(0, None),
             Task::Maintain { broker, lasts } => self.ask(broker, Some(lasts)),
-            Task::Drain { .. } | Task::Rebalance => {
+            Task::Drain { .. } | Task::Rebalance | Task::Replicas { .. } => {
                 self.call(facts, Caller::Command, Request::new(0, Body::DescribeBrokers));
                 Step::Planning(task)
             }
+            Task::Pause | Task::Resume => {
+                self.set_paused(run, facts, task == Task::Pause);
+                Step::Idle
+            }
+            Task::Demote { broker } | Task::Promote { broker } => {
+                let is_demoted = matches!(task, Task::Demote { .. });
+                self.alter_configs(facts, &[flag(DEMOTED, broker_id(broker), is_demoted)]);
+                Step::Idle
+            }
+            Task::Upgrade => self.upgrade(run, facts),
             Task::CreateTopic { partitions } => {
                 run.operator.created_topics += 1;
                 let topic = CreatableTopic {
@@ -133,6 +152,35 @@ impl Cluster {
                 Step::Idle
             }
         }
+    }
+
+    /// Takes the step of `lowered-min-isr` if `doctor` names it, and otherwise raises the features.
+    fn upgrade(&mut self, run: &mut Run, facts: &Facts) -> Step {
+        let in_files = run.shape.min_isr;
+        let files =
+            Files { brokers: Some(in_files), controller: Some(run.shape.controller_min_isr) };
+        let metadata = run.mirror.committed();
+        // Without a running broker, `doctor` says that it could not check.
+        if metadata.brokers().all(|broker| broker.is_fenced()) {
+            return Step::Upgrading;
+        }
+        if lowered(&metadata, files).is_some() {
+            self.on_finding(FindingKind::LoweredMinIsr);
+            let record = config_record(BROKER_RESOURCE, "", MIN_ISR, Some(in_files.to_string()));
+            self.alter_configs(facts, &[record]);
+            return Step::Upgrading;
+        }
+        let update = |(feature, max_version_level): (&str, i16)| FeatureUpdateKey {
+            feature: feature.to_owned(),
+            max_version_level,
+            upgrade_type: 1,
+            ..Default::default()
+        };
+        let levels = [(METADATA_VERSION, UPGRADED_VERSION), (ELIGIBLE_LEADER_REPLICAS, 1)];
+        let feature_updates = levels.map(update).into();
+        let body = UpdateFeaturesRequest { feature_updates, ..Default::default() };
+        self.call(facts, Caller::Command, Request::new(2, Body::UpdateFeatures(body)));
+        Step::Idle
     }
 
     fn create_topics(&mut self, facts: &Facts, topics: Vec<CreatableTopic>) {
@@ -176,10 +224,12 @@ impl Cluster {
         let id = broker_id(broker);
         let lag = run.timers().lag;
         let waits = maintenance.is_none();
+        // These are the flags that the manual gives for scripts.
         let question = Question {
             ids: &[id],
             waits,
             accepts_unavoidable: true,
+            accepts_lost: &[],
             min_isr: Some(run.shape.min_isr),
         };
         let metadata = run.mirror.committed();

@@ -1,14 +1,12 @@
-//! The operator's drains and rebalances, through the shipping planner.
+//! The operator's plans of moves, through the shipping planner.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_maintenance::condition::Permission;
-use quorate_maintenance::flags::DRAINING;
+use quorate_maintenance::flags::{DRAINING, Flag};
 use quorate_maintenance::planning;
 use quorate_maintenance::planning::proposal::{self, Evidence, Findings, Proposal, propose};
-use quorate_maintenance::plans::{Disks, Sizes, StoredPlan, config_record};
-use quorate_maintenance::unfit::Unfit;
+use quorate_maintenance::plans::{Disks, Sizes, State, StoredPlan, config_record};
 use quorate_wire::message::{
     DescribeBrokersResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResource,
     IncrementalAlterableConfig,
@@ -20,6 +18,7 @@ use crate::controller::broker::{broker_id, broker_index};
 use crate::controller::cluster::Cluster;
 use crate::controller::cluster::network::Caller;
 use crate::controller::incidents::script::Task;
+use crate::controller::incidents::shape::MAIN_TOPIC;
 use crate::controller::model::BROKER_RESOURCE;
 use crate::controller::rpc::{Body, Request};
 use crate::counters::Extra;
@@ -60,10 +59,11 @@ impl Cluster {
         }
         let drained =
             if let Task::Drain { broker } = task { vec![broker_id(broker)] } else { Vec::new() };
-        let task = if drained.is_empty() {
-            planning::Task::Rebalance
-        } else {
-            planning::Task::Drain(&drained)
+        let topics = [MAIN_TOPIC.to_owned()];
+        let task = match task {
+            Task::Drain { .. } => planning::Task::Drain(&drained),
+            Task::Replicas { factor } => planning::Task::Factor(&topics, factor),
+            _ => planning::Task::Rebalance,
         };
         let request = proposal::Request {
             task,
@@ -75,8 +75,7 @@ impl Cluster {
             allows_mixed_racks: false,
         };
         let disks = Findings { sizes: self.read_sizes(run), ..Findings::default() };
-        let unfit = Unfit::new(Some(view), &metadata, Permission::Receive);
-        let evidence = Evidence { metadata: &metadata, unfit, disks: Some(&disks) };
+        let evidence = Evidence { metadata: &metadata, view: Some(view), disks: Some(&disks) };
         let proposal = propose(&request, evidence, &mut Vec::new());
         let Proposal { draft, stored } = proposal.map_err(|refusal| refusal.reason)?;
         let mut stored = stored.map_err(|refusal| refusal.reason)?;
@@ -86,9 +85,19 @@ impl Cluster {
         for (&id, placement) in &draft.placements {
             self.choose_directories(broker_index(id), &placement.choices);
         }
-        let mut records = Vec::from_iter(drained.iter().map(|id| draining(*id, true)));
+        let mut records = Vec::from_iter(drained.iter().map(|id| flag(DRAINING, *id, true)));
         records.extend(stored.store(&metadata, run.shape.move_rate, START_MS));
         Ok(records)
+    }
+
+    /// Pauses a running plan, or resumes a paused one.
+    pub(super) fn set_paused(&mut self, run: &Run, facts: &Facts, pauses: bool) {
+        let state = match State::read(&run.mirror.committed()) {
+            State::Running { .. } if pauses => State::Paused,
+            State::Paused if !pauses => State::running(START_MS),
+            _ => return,
+        };
+        self.alter_configs(facts, &[state.record()]);
     }
 
     /// The command reads each unfenced broker twice. The sizes are constant, so it need not wait.
@@ -126,12 +135,7 @@ impl Cluster {
     }
 }
 
-/// Returns the record that marks a broker as draining, or ends that.
-pub(super) fn draining(id: i32, is_draining: bool) -> ConfigRecord {
-    config_record(
-        BROKER_RESOURCE,
-        &id.to_string(),
-        DRAINING.key,
-        is_draining.then(|| "true".to_owned()),
-    )
+/// Returns the record that sets or clears a flag of a broker.
+pub(super) fn flag(flag: Flag, id: i32, is_set: bool) -> ConfigRecord {
+    config_record(BROKER_RESOURCE, &id.to_string(), flag.key, is_set.then(|| "true".to_owned()))
 }

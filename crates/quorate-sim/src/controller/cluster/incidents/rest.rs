@@ -2,10 +2,10 @@
 //! operator's step, the verdict is clean.
 
 use quorate_admin::FindingKind;
-use quorate_maintenance::flags::DRAINING;
+use quorate_maintenance::flags::{DEMOTED, DRAINING};
 use quorate_maintenance::plans::{State, StoredPlan};
 
-use super::plans::draining;
+use super::plans::flag;
 use super::{REST, Run};
 use crate::checkers::ensure;
 use crate::controller::cluster::Cluster;
@@ -24,10 +24,22 @@ impl Cluster {
         if self.now < self.quiet_at + 2 * timers.lag {
             return;
         }
+        self.end_maintenance(run, facts);
         self.follow_advice(run, facts);
         run.unrest = self.check_rest(run).err();
         if self.now > self.quiet_at + timers.longest_rest() {
             self.verify(REST, run.unrest.take().map_or(Ok(()), Err));
+        }
+    }
+
+    /// Promotes the demoted brokers, and resumes a paused plan.
+    fn end_maintenance(&mut self, run: &Run, facts: &Facts) {
+        if self.network.is_busy(Caller::Command) {
+            return;
+        }
+        match self.timeline.latest().demoted.first() {
+            Some(&id) => self.alter_configs(facts, &[flag(DEMOTED, id, false)]),
+            None => self.set_paused(run, facts, false),
         }
     }
 
@@ -48,7 +60,7 @@ impl Cluster {
         let is_draining =
             |id: &i32| metadata.config(BROKER_RESOURCE, &id.to_string(), DRAINING.key).is_some();
         let drained = self.brokers.iter().map(|broker| broker.id).filter(is_draining);
-        let mut records = Vec::from_iter(drained.map(|id| draining(id, false)));
+        let mut records = Vec::from_iter(drained.map(|id| flag(DRAINING, id, false)));
         if StoredPlan::read(&metadata).is_some() && State::read(&metadata) != State::Cancelled {
             records.push(State::Cancelled.record());
         }

@@ -9,7 +9,7 @@ use super::Run;
 use crate::clock::{MS, Micros, SECOND};
 use crate::controller::cluster::Cluster;
 use crate::controller::incidents::shape::Shape;
-use crate::controller::model::{Model, Partition};
+use crate::controller::model::{DEMOTED, Model, Partition};
 use crate::controller::plans::PLAN;
 use crate::counters::Extra;
 
@@ -110,6 +110,15 @@ impl Cluster {
                 let stores =
                     |kind| format!("stores a plan ({kind}) of {} moves", after.moves.len());
                 run.timeline.add(now, "action", kind.map_or("ends the plan".to_owned(), stores));
+            }
+            MetadataRecord::Config(config) if config.name == DEMOTED && config.value.is_some() => {
+                self.count(Extra::OperatorDemotes);
+            }
+            MetadataRecord::FeatureLevel(_)
+                if after.has_elr != before.has_elr && !before.brokers.is_empty() =>
+            {
+                self.count(Extra::OperatorUpgrades);
+                run.timeline.add(now, "action", "enables eligible leader replicas".to_owned());
             }
             _ => {}
         }

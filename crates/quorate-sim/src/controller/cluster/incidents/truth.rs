@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{Epoch, Offset};
+use quorate_wire::Uuid;
 
 use super::Run;
 use crate::clock::Micros;
@@ -41,6 +42,11 @@ impl Spell {
         self.last.is_some_and(|last| last >= time)
     }
 
+    /// Returns the start and the end of its latest period.
+    pub(super) fn latest(self) -> Option<(Micros, Micros)> {
+        Some((self.began, self.last?))
+    }
+
     /// Returns the start of its latest period, if that has lasted until `time`.
     pub(super) fn start_if_held_after(self, time: Micros) -> Option<Micros> {
         self.has_held_after(time).then_some(self.began)
@@ -59,11 +65,14 @@ pub(super) struct BrokerTruth {
     pub(super) stuck: Spell,
     /// A partition has a leader, and lacks this broker's copy.
     pub(super) missing: Spell,
+    /// A directory has failed, or the metadata still has replicas in one that was replaced.
     pub(super) failed_directory: Spell,
     /// Its heartbeats or the metadata log show that something is wrong with it.
     pub(super) symptom: Spell,
     /// The controllers cannot read its disks.
     pub(super) unreadable: Spell,
+    /// For each active follower, whether a partition that this broker leads lacks it.
+    pub(super) lacks: BTreeMap<i32, Spell>,
     pub(super) has_replicas: bool,
     pub(super) has_dropped_follower: bool,
     /// The times at which it lost copies, and whether it had stopped or was cut off.
@@ -202,7 +211,10 @@ impl Cluster {
             own.behind.update(now, is_behind);
             own.far_behind.update(now, own.behind.holds_since(now.saturating_sub(timers.session)));
             own.stuck.update(now, is_running && is_behind && !has_advanced);
-            own.failed_directory.update(now, has_failed_directory);
+            let is_replaced = |id: Uuid| broker.has_formatted(id) && !broker.has_directory(id);
+            let mut assigned = model.partitions.values().filter_map(|it| it.directory(broker.id));
+            let awaits_replicas = broker.has_new_disk() && assigned.any(is_replaced);
+            own.failed_directory.update(now, has_failed_directory || awaits_replicas);
             let was_active = std::mem::replace(&mut own.is_active, model.is_active(broker.id));
             let has_left = was_active && !own.is_active && copies.has_any;
             let is_dropped = own.is_active && copies.lacks_any && own.missing.since.is_none();
@@ -210,6 +222,9 @@ impl Cluster {
                 own.outages.push((now, !is_running));
             }
             own.missing.update(now, copies.lacks_any);
+            for id in self.brokers.iter().map(|other| other.id) {
+                own.lacks.entry(id).or_default().update(now, copies.dropped.contains(&id));
+            }
             // One missing follower is as likely to be at fault as its leader.
             let is_isolated = copies.dropped.len() >= 2;
             own.symptom.update(now, is_absent || is_behind || has_failed_directory || is_isolated);

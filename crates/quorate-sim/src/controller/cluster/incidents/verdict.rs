@@ -203,6 +203,10 @@ impl Cluster {
                 let is_absent = own.absent.has_held_after(ago(timers.session + timers.notice()));
                 is_absent && !self.is_restarting(run, index)
             }
+            FindingKind::HealedBroker => {
+                !own.has_replicas
+                    && own.absent.has_held_after(ago(timers.session + timers.notice()))
+            }
             FindingKind::UnderReplicated => {
                 let recently = ago(timers.lag + timers.notice());
                 let is_missing =
