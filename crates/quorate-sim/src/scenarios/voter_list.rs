@@ -48,6 +48,10 @@ fn plan(random: &mut Random) -> Plan {
     if procedure == Procedure::Fork || procedure == Procedure::AddMajority && random.percent(70) {
         plan.unguarded = vec![1, 2];
     }
+    // Only the rule about the previous majority keeps these from electing a stale voter.
+    if procedure == Procedure::AddMinority && random.percent(60) {
+        plan.unguarded = vec![3, 4];
+    }
     plan.at(0, Action::procedure(procedure));
     plan
 }
