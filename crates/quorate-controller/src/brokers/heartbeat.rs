@@ -83,6 +83,9 @@ impl Brokers {
         let next = transition(self.state(turn.latest(), broker), report);
         if next == Transition::Unfence && !self.is_held(id) {
             self.unfence(turn, request)?;
+            // It was not ranked while it was fenced, and can join an ISR before the next ranking.
+            self.next_ranking = turn.now();
+            self.update_ranking(turn, ranking);
         }
         self.update_cordoned(turn, request)?;
         let should_shut_down = next == Transition::Release;
