@@ -247,7 +247,25 @@ pub(crate) fn events(plan: &Plan, shape: &Shape) -> Vec<(Micros, Event)> {
     }
     events.retain(|(at, _)| *at < plan.quiet_at);
     events.sort_by_key(|(at, _)| *at);
+    end_isolations_together(&mut events);
     events
+}
+
+/// The end of a shorter isolation would restore its voter's link to another isolated one.
+fn end_isolations_together(events: &mut [(Micros, Event)]) {
+    let isolations = events.iter_mut().filter_map(|(at, event)| match event {
+        Event::Voter { fault: VoterFault::Isolation, until, .. } => Some((*at, until)),
+        _ => None,
+    });
+    let (mut overlapping, mut end) = (Vec::new(), 0);
+    for (at, until) in isolations {
+        if at >= end {
+            overlapping.clear();
+        }
+        end = end.max(*until);
+        overlapping.push(until);
+        overlapping.iter_mut().for_each(|until| **until = end);
+    }
 }
 
 fn draw_failover(random: &mut Random) -> Failover {

@@ -33,7 +33,6 @@ pub(super) struct Faults {
     voters: Vec<Period>,
     /// The same periods, up to the latest time at which the node can be running again.
     reserved: Vec<Period>,
-    isolation_until: Micros,
     pub(super) wrong_password_until: Micros,
     /// The start of the latest fault.
     pub(super) latest: Option<Micros>,
@@ -82,12 +81,7 @@ impl Cluster {
                     self.break_link(run, follower, leader, until);
                 }
             }
-            Event::Voter { node, fault, mut until } => {
-                // The end of a shorter isolation would restore its link to the other isolated node.
-                if fault == VoterFault::Isolation {
-                    extend(&mut run.faults.isolation_until, until);
-                    until = run.faults.isolation_until;
-                }
+            Event::Voter { node, fault, until } => {
                 run.timeline.fault(now, format!("controller {}: {fault:?}", node + 1), until);
                 let who = Target::Node(node);
                 let lasts = until.saturating_sub(now).max(MS);

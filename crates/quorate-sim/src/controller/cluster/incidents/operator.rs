@@ -53,6 +53,9 @@ enum Step {
     Watching(CanStop, Micros),
     /// `can-stop` waits for the view of the brokers.
     Asking(CanStop),
+    /// As with `systemctl stop`, the operator waits until this broker has exited. Until its shutdown
+    /// is in the log, `can-stop` cannot know of it.
+    Stopping(usize),
     /// A rollout waits until this broker's next process has started.
     Restarting(usize),
     /// A command waits for the view of the brokers, and then plans.
@@ -105,6 +108,10 @@ impl Cluster {
                 Some(view) => self.decide(run, command, &view),
                 None => Step::Watching(command, self.now),
             },
+            Step::Stopping(broker) if self.brokers[broker].phase == Phase::ShuttingDown => {
+                Step::Stopping(broker)
+            }
+            Step::Stopping(_) => Step::Idle,
             Step::Restarting(broker) => match self.brokers[broker].phase {
                 Phase::Down | Phase::ShuttingDown => Step::Restarting(broker),
                 _ if broker + 1 == self.brokers.len() => Step::Idle,
@@ -248,7 +255,7 @@ impl Cluster {
             run.operator.has_disturbed = true;
             self.on_approval(run, broker, &examination.impact);
             self.terminate(run, broker, self.now + maintenance.unwrap_or(2 * lag / 5));
-            return if waits { Step::Restarting(broker) } else { Step::Idle };
+            return if waits { Step::Restarting(broker) } else { Step::Stopping(broker) };
         }
         let timeout = lag * if waits { WAIT_TIMEOUT } else { TIMEOUT };
         if self.now < started_at + timeout && (waits || !examination.undecided.is_empty()) {
