@@ -15,6 +15,10 @@ use crate::{Metadata, MetadataVersion, Snapshot, Summary, encode_record, feature
 /// A NoOpRecord without tagged fields, which needs no decoding.
 const NO_OP: &[u8] = &[1, 20, 0, 0];
 
+/// The deleted partitions that each batch sweeps out of the index, besides one for each of its
+/// records. The latter keeps new partitions from outpacing the sweep.
+const SWEEP_PARTITIONS: usize = 1000;
+
 /// The state of a metadata log: its committed records and, on the leader, the staged ones.
 ///
 /// Only [`MetadataImage::latest`] includes staged records. See the [crate] for the rules.
@@ -91,7 +95,9 @@ impl MetadataImage {
         self.check_usable()?;
         self.last_staged = 0;
         let mut decoder = Decoder::default();
+        let mut sweeps = SWEEP_PARTITIONS;
         for (offset, value) in records {
+            sweeps += 1;
             match self.apply_record(&mut decoder, offset, value, &mut observe) {
                 Ok(true) => self.state_end = None,
                 Ok(false) => {}
@@ -99,6 +105,7 @@ impl MetadataImage {
             }
         }
         self.staged.restage(&mut self.state, self.transaction.as_ref());
+        self.state.sweep(sweeps);
         self.state.settle();
         if self.transaction.is_none() {
             self.state_end = Some(end);
@@ -281,6 +288,13 @@ impl MetadataImage {
     /// [`MetadataImage::committed`]. Later changes to the image do not affect it.
     pub fn snapshot(&self) -> Option<Snapshot> {
         self.snapshot_id().map(|id| Snapshot::new(id, &self.committed()))
+    }
+
+    /// Like [`MetadataImage::snapshot`], without the large tables: topics, partitions and configs.
+    pub fn other_records(&self) -> Option<Snapshot> {
+        let mut state = self.committed();
+        (state.topics, state.partitions, state.configs) = Default::default();
+        self.snapshot_id().map(|id| Snapshot::new(id, &state))
     }
 
     /// The offset of the transaction that is open in the committed log, if there is one.

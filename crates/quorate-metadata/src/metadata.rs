@@ -1,11 +1,12 @@
 //! The tables and indexes of a cluster's metadata, and the queries on them.
 
 mod check;
+mod deletion;
 mod security;
 mod write;
 
 use std::fmt;
-use std::ops::Bound::{self, Excluded, Included, Unbounded};
+use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use quorate_wire::{UnknownTags, Uuid};
 
 pub(crate) use self::write::Write;
 use crate::key::{ConfigKey, Key, TagsKey};
+use crate::partition::block::Block;
 use crate::partition::index::PartitionIndex;
 use crate::partition::table::PartitionTable;
 use crate::topic::Topics;
@@ -38,6 +40,8 @@ pub struct Metadata {
     pub(crate) configs: Map<ConfigKey, ConfigValue>,
     pub(crate) encoded: Map<Key, Bytes>,
     pub(crate) index: PartitionIndex,
+    /// The blocks of deleted topics that `index` still lists.
+    unswept: Map<PartitionId, Block>,
     /// Each registered log directory with its broker.
     directories: Map<(Uuid, i32), ()>,
     /// The topics that have a configuration with the value [`SUSPENDED_LIMIT`](crate::SUSPENDED_LIMIT).
@@ -164,12 +168,30 @@ impl Metadata {
         resource_type: i8,
         resource: &'a str,
     ) -> impl Iterator<Item = (&'a str, &'a str)> {
+        self.configs_with_prefix(resource_type, resource, "")
+    }
+
+    /// Like [`Metadata::configs`], for the names that start with `prefix`. It visits no others.
+    pub fn configs_with_prefix<'a>(
+        &'a self,
+        resource_type: i8,
+        resource: &'a str,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (&'a str, &'a str)> {
         self.configs
-            .seek_past(move |key| key.parts() < (resource_type, resource, ""))
+            .seek_past(move |key| key.parts() < (resource_type, resource, prefix))
             .take_while(move |(key, _)| {
-                key.resource_type == resource_type && *key.resource == *resource
+                key.resource_type == resource_type
+                    && *key.resource == *resource
+                    && key.name.starts_with(prefix)
             })
             .map(|(key, (value, _))| (&*key.name, &**value))
+    }
+
+    /// Lists all dynamic configurations, each with its resource type, resource, name and value.
+    pub fn all_configs(&self) -> impl Iterator<Item = (i8, &str, &str, &str)> {
+        let all = self.configs.iter();
+        all.map(|(key, (value, _))| (key.resource_type, &*key.resource, &*key.name, &**value))
     }
 
     /// Lists the names of the resources of one type that have dynamic configurations.
@@ -212,16 +234,23 @@ impl Metadata {
         set: PartitionSet,
         after: Option<PartitionId>,
     ) -> impl Iterator<Item = Partition<'_>> {
-        self.members(set, after.map_or(Unbounded, Excluded))
+        self.partitions_in_topic(set, None, after)
     }
 
-    /// Lists the partitions of an indexed set from `start` on.
-    pub(crate) fn members(
+    /// Like [`Metadata::partitions_in`], within one topic if that is given.
+    pub fn partitions_in_topic(
         &self,
         set: PartitionSet,
-        start: Bound<PartitionId>,
+        topic: Option<Uuid>,
+        after: Option<PartitionId>,
     ) -> impl Iterator<Item = Partition<'_>> {
-        self.index.members(set, start).flat_map(|(block, bits)| self.partitions.select(block, bits))
+        let first = topic.map_or(Unbounded, |topic| Included(PartitionId::new(topic, i32::MIN)));
+        let blocks = self.index.members(set, after.map_or(first, Excluded));
+        // The bound comes first, so that the search does not go on through deleted topics.
+        blocks
+            .take_while(move |(block, _)| topic.is_none_or(|topic| topic == block.topic))
+            .filter(|(block, _)| self.unswept.get(block).is_none())
+            .flat_map(|(block, bits)| self.partitions.select(block, bits))
     }
 
     /// The number of partitions that a broker leads. The count is stored, not computed.

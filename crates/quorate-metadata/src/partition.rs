@@ -8,7 +8,7 @@
 //! directories have four words per replica, and are absent if none is known. The padding has a zero
 //! for each replica outside the ISR, so that a change of only the ISR moves no other row.
 
-mod block;
+pub(crate) mod block;
 pub(crate) mod change;
 pub(crate) mod index;
 pub(crate) mod table;

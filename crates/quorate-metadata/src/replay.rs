@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -204,6 +203,7 @@ impl<'a> Replay<'a> {
             let what = format!("topic {} or {topic_id}", name.escape_debug());
             return Err(ApplyErrorKind::Exists { record: "TopicRecord", what });
         }
+        self.state.sweep_topic(topic_id);
         self.write(Write::Topic(topic_id, Some(name)));
         self.put_tags((topic_id, None), unknown);
         Ok(())
@@ -223,13 +223,13 @@ impl<'a> Replay<'a> {
             self.write(Write::Config(key, None));
         }
         self.state.settle();
-        let indexes: Vec<i32> = self.state.topic_partitions(id).map(|p| p.id().index).collect();
-        // Removing from the end of a block moves fewer rows.
-        for index in indexes.into_iter().rev() {
-            self.write(Write::Partition(PartitionId::new(id, index), None));
-            self.put_tags((id, Some(index)), UnknownTags::default());
+        for key in self.state.partitions.block_keys(id) {
+            self.write(Write::Block(key, None));
         }
-        self.put_tags((id, None), UnknownTags::default());
+        let tagged = self.state.tags.seek_past(|(topic, _)| *topic < id).map(|(key, _)| *key);
+        for key in Vec::from_iter(tagged.take_while(|(topic, _)| *topic == id)) {
+            self.write(Write::Tags(key, None));
+        }
         self.write(Write::Topic(id, None));
         Ok(())
     }
@@ -272,10 +272,8 @@ impl<'a> Replay<'a> {
             (_, None) => return missing(NAME, format!("topic {}", topic.escape_debug())),
         };
         self.state.settle();
-        let first = only.map(|topic| PartitionId::new(topic, i32::MIN));
-        let start = first.map_or(Bound::Unbounded, Bound::Included);
-        let ids = self.state.members(PartitionSet::WithElr, start).map(|partition| partition.id());
-        let ids: Vec<_> = ids.take_while(|id| only.is_none_or(|only| only == id.topic)).collect();
+        let with_elr = self.state.partitions_in_topic(PartitionSet::WithElr, only, None);
+        let ids = Vec::from_iter(with_elr.map(|partition| partition.id()));
         for id in ids {
             self.put_partition(id, |state, row| {
                 change::clear_elr(existing_partition(state, NAME, id)?, row)

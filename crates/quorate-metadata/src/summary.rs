@@ -7,7 +7,7 @@ use quorate_core::Offset;
 use quorate_wire::metadata::{FeatureLevelRecord, RegisterControllerRecord};
 
 use crate::features::{ELIGIBLE_LEADER_REPLICAS, MetadataVersion};
-use crate::{Acls, Credentials};
+use crate::{Acls, Credentials, NO_LEADER, Partition};
 
 /// The features, controller registrations, ACLs and counts of a [`Metadata`](crate::Metadata).
 ///
@@ -44,6 +44,19 @@ pub(crate) struct Counts {
     pub(crate) partitions: usize,
     pub(crate) offline_partitions: usize,
     pub(crate) imbalanced_partitions: usize,
+}
+
+impl Counts {
+    /// Counts a partition if it is offline or imbalanced, or subtracts it if `sign` is -1.
+    #[inline]
+    pub(crate) fn add_state(&mut self, partition: Partition<'_>, sign: isize) {
+        if partition.replicas().first() != Some(&partition.leader()) {
+            self.imbalanced_partitions = self.imbalanced_partitions.strict_add_signed(sign);
+        }
+        if partition.leader() == NO_LEADER {
+            self.offline_partitions = self.offline_partitions.strict_add_signed(sign);
+        }
+    }
 }
 
 impl Summary {

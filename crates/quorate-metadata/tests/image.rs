@@ -10,6 +10,8 @@ use quorate_wire::metadata::*;
 mod bootstrap;
 #[path = "image/brokers.rs"]
 mod brokers;
+#[path = "image/deletion.rs"]
+mod deletion;
 #[path = "image/golden.rs"]
 mod golden;
 #[path = "image/hostile.rs"]

@@ -57,7 +57,10 @@ impl Metadata {
             rebuilt.write(Write::Encoded(key.clone(), Some(value.clone())));
         }
         rebuilt.settle();
-        match self.index_difference(&rebuilt) {
+        let mut swept = self.clone();
+        swept.sweep(usize::MAX);
+        swept.settle();
+        match swept.index_difference(&rebuilt) {
             Some(index) => Err(format!("{index} does not match the tables")),
             None => Ok(()),
         }

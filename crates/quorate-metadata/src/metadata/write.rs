@@ -7,7 +7,8 @@ use quorate_wire::{UnknownTags, Uuid};
 
 use super::{ConfigValue, Metadata};
 use crate::key::{ConfigKey, Key, TagsKey};
-use crate::{Broker, NO_LEADER, Partition, PartitionId, SUSPENDED_LIMIT, TOPIC_RESOURCE};
+use crate::partition::block::Block;
+use crate::{Broker, Partition, PartitionId, SUSPENDED_LIMIT, TOPIC_RESOURCE};
 
 /// A new value for one row. `None` removes the row.
 #[derive(Clone)]
@@ -16,6 +17,8 @@ pub(crate) enum Write {
     /// A topic is created before its partitions and removed after them.
     Topic(Uuid, Option<String>),
     Partition(PartitionId, Option<Vec<i32>>),
+    /// Only the deletion of a topic writes whole blocks.
+    Block(PartitionId, Option<Block>),
     Tags(TagsKey, Option<UnknownTags>),
     Config(ConfigKey, Option<ConfigValue>),
     Encoded(Key, Option<Bytes>),
@@ -44,6 +47,7 @@ impl Metadata {
                 self.set_partition(*id, row.as_deref());
                 return inverse;
             }
+            Write::Block(key, block) => *block = self.set_block(*key, block.as_ref()),
             Write::Tags(key, tags) => *tags = self.tags.set(key, tags.as_ref()),
             Write::Config(key, value) => *value = self.set_config(key, value.as_ref()),
             Write::Encoded(key, value) => {
@@ -104,12 +108,10 @@ impl Metadata {
         self.index.update(id, old, new);
         let counts = &mut self.summary.counts;
         if let Some(old) = old {
-            counts.imbalanced_partitions -= usize::from(is_imbalanced(old));
-            counts.offline_partitions -= usize::from(old.leader() == NO_LEADER);
+            counts.add_state(old, -1);
         }
         if let Some(new) = new {
-            counts.imbalanced_partitions += usize::from(is_imbalanced(new));
-            counts.offline_partitions += usize::from(new.leader() == NO_LEADER);
+            counts.add_state(new, 1);
         }
         if old.is_some() != new.is_some() {
             self.topics.add_to_partition_count(id.topic, if new.is_some() { 1 } else { -1 });
@@ -117,9 +119,4 @@ impl Metadata {
         self.partitions.set(id, row);
         counts.partitions = self.partitions.len();
     }
-}
-
-#[inline]
-fn is_imbalanced(partition: Partition<'_>) -> bool {
-    partition.replicas().first() != Some(&partition.leader())
 }

@@ -6,6 +6,8 @@ use std::iter;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
+use quorate_wire::Uuid;
+
 use super::{Partition, PartitionId};
 use crate::tree::Map;
 
@@ -57,9 +59,15 @@ pub(super) fn blocks_from<V: Clone>(
     })
 }
 
+/// Lists the keys of a topic's entries in a map of blocks.
+pub(crate) fn keys_of_topic(blocks: &Map<PartitionId, Block>, topic: Uuid) -> Vec<PartitionId> {
+    let keys = blocks.seek_past(|key| key.topic < topic).map(|(key, _)| *key);
+    keys.take_while(|key| key.topic == topic).collect()
+}
+
 /// A stored block: one allocation of the exact size, which clones share until one is changed.
 #[derive(Clone, Default, PartialEq)]
-pub(super) struct Block {
+pub(crate) struct Block {
     present: u64,
     /// The rows, followed by the end of each.
     words: Arc<[i32]>,
@@ -71,6 +79,16 @@ impl Block {
         let count = self.present.count_ones() as usize;
         let (words, ends) = self.words.split_at(self.words.len() - count);
         Rows { present: self.present, words, ends }
+    }
+
+    /// Lists the partitions of this block, whose key is `key`.
+    pub(crate) fn partitions(&self, key: PartitionId) -> impl Iterator<Item = Partition<'_>> {
+        self.rows().select(key, self.present)
+    }
+
+    /// The number of partitions.
+    pub(crate) fn count(&self) -> usize {
+        self.present.count_ones() as usize
     }
 
     /// Replaces a row by one of the same length. Returns whether there was such a row.

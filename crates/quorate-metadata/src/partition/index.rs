@@ -82,6 +82,26 @@ impl PartitionIndex {
         old: Option<Partition<'_>>,
         new: Option<Partition<'_>>,
     ) {
+        self.update_sets(id, old, new);
+        let [old, new] = [old, new].map(|side| side.map(|partition| partition.leader()));
+        if old != new {
+            if let Some(leader) = old {
+                self.count_leader(leader, -1);
+            }
+            if let Some(leader) = new {
+                self.count_leader(leader, 1);
+            }
+        }
+    }
+
+    /// Like [`PartitionIndex::update`], without the leader counts.
+    #[inline(always)]
+    pub(crate) fn update_sets(
+        &mut self,
+        id: PartitionId,
+        old: Option<Partition<'_>>,
+        new: Option<Partition<'_>>,
+    ) {
         if self.pending_block != Some(block_of(id)) {
             self.settle_members();
             self.pending_block = Some(block_of(id));
@@ -101,14 +121,6 @@ impl PartitionIndex {
         }
         if old.is_recovering != new.is_recovering {
             self.mark(PartitionSet::Recovering, id, new.is_recovering);
-        }
-        if old.leader != new.leader {
-            if let Some(leader) = old.leader {
-                self.count_leader(leader, -1);
-            }
-            if let Some(leader) = new.leader {
-                self.count_leader(leader, 1);
-            }
         }
     }
 
@@ -170,7 +182,7 @@ impl PartitionIndex {
     }
 
     #[inline]
-    fn count_leader(&mut self, broker: i32, change: isize) {
+    pub(crate) fn count_leader(&mut self, broker: i32, change: isize) {
         let evict = |broker, change| add(&mut self.leaders, broker, change);
         *self.pending_leaders.get(broker, broker, evict) += change;
     }

@@ -7,7 +7,9 @@
 use std::mem;
 use std::ops::Bound;
 
-use super::block::{Block, Draft, Rows, bit_of, block_of, blocks_from, ids};
+use quorate_wire::Uuid;
+
+use super::block::{Block, Draft, Rows, bit_of, block_of, blocks_from, ids, keys_of_topic};
 use super::{Partition, PartitionId};
 use crate::tree::{self, Map};
 
@@ -57,6 +59,19 @@ impl PartitionTable {
         }
         let existed = self.draft.set(id, row);
         self.len = self.len + usize::from(row.is_some()) - usize::from(existed);
+    }
+
+    /// Inserts or (for `None`) removes a whole block. Returns the previous one.
+    pub(crate) fn set_block(&mut self, key: PartitionId, block: Option<&Block>) -> Option<Block> {
+        self.settle();
+        let old = self.blocks.set(&key, block);
+        self.len = self.len + block.map_or(0, Block::count) - old.as_ref().map_or(0, Block::count);
+        old
+    }
+
+    /// Lists the keys of a topic's blocks.
+    pub(crate) fn block_keys(&self, topic: Uuid) -> Vec<PartitionId> {
+        keys_of_topic(self.settled(), topic)
     }
 
     pub(crate) fn settle(&mut self) {
@@ -154,7 +169,6 @@ mod tests {
     use std::collections::BTreeMap;
 
     use proptest::prelude::*;
-    use quorate_wire::Uuid;
 
     use super::*;
 
