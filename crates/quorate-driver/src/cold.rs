@@ -1,5 +1,7 @@
 //! Disk reads for responses: batches below the log tail, and snapshot chunks.
 
+mod chunks;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +11,7 @@ use quorate_core::message::{LogRange, Response, SnapshotRange};
 use quorate_storage::fs::FileSystem;
 use quorate_storage::{CheckedSnapshot, LogReader, Scrubber, Snapshots, StorageError, checkpoint};
 
+use self::chunks::UnsentChunks;
 use crate::damage::{Damage, Place, ScrubJob, Scrubbed};
 
 const TARGET: &str = "quorate_node::cold";
@@ -48,6 +51,7 @@ pub struct ColdReader<F: FileSystem> {
     snapshots: Snapshots<F>,
     /// Open snapshots, least recently read first. They stay readable after they are deleted.
     files: Vec<(Instant, CheckedSnapshot<F>)>,
+    unsent: UnsentChunks,
     scrubber: Scrubber<F>,
     /// The last failed read. Fetchers retry, but the error is logged once.
     failed: Option<Source>,
@@ -57,7 +61,14 @@ impl<F: FileSystem> ColdReader<F> {
     /// Creates a reader for a directory's log and snapshots.
     pub fn new(log: LogReader<F>, snapshots: Snapshots<F>) -> ColdReader<F> {
         let scrubber = Scrubber::new(log.clone(), snapshots.clone());
-        ColdReader { log, snapshots, scrubber, files: Vec::new(), failed: None }
+        ColdReader {
+            log,
+            snapshots,
+            scrubber,
+            files: Vec::new(),
+            unsent: UnsentChunks::default(),
+            failed: None,
+        }
     }
 
     /// Reads the data. Pass `read` to [`Driver::on_read`](crate::driver::Driver::on_read)
@@ -71,7 +82,12 @@ impl<F: FileSystem> ColdReader<F> {
             Source::Log(LogRange { from, to, max_bytes, .. }) => {
                 self.log.read(from, to, usize::try_from(max_bytes).unwrap_or(usize::MAX)).map(Some)
             }
-            Source::Snapshot(range) => self.read_chunk(now, range),
+            Source::Snapshot(range) if read.is_observer => {
+                let len = range.len.min(self.unsent.allowance());
+                let chunk = self.read_chunk(now, SnapshotRange { len, ..range });
+                chunk.map(|chunk| Some(vec![self.unsent.track(chunk?)]))
+            }
+            Source::Snapshot(range) => self.read_chunk(now, range).map(|chunk| Some(vec![chunk?])),
         };
         read.damage = find_damage(read.source, &result).map(Box::new);
         if let Err(error) = &result
@@ -109,7 +125,7 @@ impl<F: FileSystem> ColdReader<F> {
         &mut self,
         now: Instant,
         range: SnapshotRange,
-    ) -> Result<Option<Vec<Bytes>>, StorageError> {
+    ) -> Result<Option<Bytes>, StorageError> {
         let known = Snapshot { id: range.id, size: range.size };
         let mut file = match self.files.iter().position(|(_, file)| file.snapshot() == known) {
             Some(index) => self.files.remove(index).1,
@@ -124,7 +140,7 @@ impl<F: FileSystem> ColdReader<F> {
             self.files.remove(0);
         }
         self.files.push((now, file));
-        Ok(Some(vec![bytes]))
+        Ok(Some(bytes))
     }
 }
 

@@ -205,7 +205,7 @@ impl<R: Replies> Driver<R> {
             (Some(records), Source::Log(range)) => {
                 self.log.fill_cold(range, read.response, records)
             }
-            (Some(chunk), Source::Snapshot(_)) => (read.response, chunk),
+            (Some(chunk), Source::Snapshot(_)) => (with_chunk_len(read.response, &chunk), chunk),
             (None, _) => (unreadable(read.response), Vec::new()),
         };
         self.actions.responses.push((read.reply, response, records));
@@ -214,4 +214,15 @@ impl<R: Replies> Driver<R> {
     fn is_abandoned(read: &ColdRead<R::Request>) -> bool {
         R::is_request_closed(&read.reply)
     }
+}
+
+/// An observer's chunk can be shorter than the replica has planned.
+fn with_chunk_len(mut response: Response<LogRange>, chunk: &[Bytes]) -> Response<LogRange> {
+    if let Response::FetchSnapshot(fetch) = &mut response
+        && let Some(range) = &mut fetch.slice
+    {
+        let len: usize = chunk.iter().map(Bytes::len).sum();
+        range.len = len.try_into().expect("a chunk is no longer than planned");
+    }
+    response
 }

@@ -12,9 +12,14 @@ use quorate_testkit::local::{
     Behavior, Event, LocalCluster, Recorder, Snapshots, Step, run, until,
 };
 use quorate_testkit::{TIMEOUT, free_port};
+use quorate_wire::frame::encode_request;
 use quorate_wire::message::{
     FetchSnapshotId, FetchSnapshotRequest, FetchSnapshotRequestPartition, FetchSnapshotRequestTopic,
 };
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+const CHUNKS_PER_READER: usize = 3;
 
 type Map = BTreeMap<Bytes, Bytes>;
 
@@ -338,6 +343,55 @@ fn a_snapshot_that_is_being_fetched_outlasts_cleaning() {
             assert_eq!(response.topics[0].partitions[0].error_code, 0, "slice {round} of {id}");
             // What is cleaned is cleaned when one is frozen.
             tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    });
+}
+
+#[test]
+fn observers_that_stop_reading_shorten_the_chunks_of_others_and_keep_their_connections() {
+    run(async {
+        let mut cluster = cluster(1, BY_HAND, KEEP_ALL);
+        cluster.start_machine(1, new_table());
+        let (_, token) = cluster.settled().await;
+        let handle = cluster.node(1).handle();
+        for key in 0..10 {
+            let record = [format!("{key}=").into_bytes(), vec![b'x'; 900_000]].concat();
+            let outcome = handle.append(&token, vec![record.into()]).await;
+            assert!(matches!(outcome, Outcome::Committed { .. }), "{outcome:?}");
+        }
+        until(|| cluster.machine(1).values().len() == 10).await;
+        let id = handle.snapshot().await.unwrap().id;
+        let snapshot_id =
+            FetchSnapshotId { end_offset: id.offset.0, epoch: id.epoch.0, ..Default::default() };
+        let partitions = vec![FetchSnapshotRequestPartition {
+            current_leader_epoch: token.epoch().0,
+            snapshot_id,
+            ..Default::default()
+        }];
+        let name = "__cluster_metadata".to_owned();
+        let topics = vec![FetchSnapshotRequestTopic { name, partitions, ..Default::default() }];
+        let request = FetchSnapshotRequest { max_bytes: 8 << 20, topics, ..Default::default() };
+        let frame = encode_request(0, 1, "test", &request).unwrap().concat();
+
+        // Each reader asks for several chunks at once, so that the kernel's buffers fill.
+        let endpoint = cluster.endpoint(1);
+        let mut readers = Vec::new();
+        for _ in 0..40 {
+            let mut stream = TcpStream::connect((&*endpoint.host, endpoint.port)).await.unwrap();
+            stream.write_all(&frame.repeat(CHUNKS_PER_READER)).await.unwrap();
+            let size = stream.read_u32().await.unwrap();
+            readers.push((stream, size));
+        }
+        let sizes = Vec::from_iter(readers.iter().map(|(_, size)| *size));
+        assert!(sizes.iter().all(|size| *size < 5 << 20), "{sizes:?}");
+        assert!(sizes.iter().any(|size| *size < 2 << 20), "{sizes:?}");
+        for (mut stream, mut size) in readers {
+            for chunk in 0..CHUNKS_PER_READER {
+                if chunk > 0 {
+                    size = stream.read_u32().await.unwrap();
+                }
+                stream.read_exact(&mut vec![0; size as usize]).await.unwrap();
+            }
         }
     });
 }
