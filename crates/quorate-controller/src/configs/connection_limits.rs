@@ -32,11 +32,13 @@ impl ConnectionLimits {
 
     /// A value for this node replaces the cluster-wide default.
     fn read(&self, metadata: &Metadata) -> Limits {
-        let configs = ["", &self.node].map(|name| metadata.configs(BROKER_RESOURCE, name));
-        let limits = configs.into_iter().flatten().filter(|(key, _)| {
-            key.starts_with("max.connection")
-                || (key.starts_with("listener.name.") && key.contains(".max.connection"))
-        });
+        let of_resource = |name| {
+            let with_prefix = |prefix| metadata.configs_with_prefix(BROKER_RESOURCE, name, prefix);
+            let of_listeners = with_prefix("listener.name.");
+            let of_listeners = of_listeners.filter(|(key, _)| key.contains(".max.connection"));
+            with_prefix("max.connection").chain(of_listeners)
+        };
+        let limits = ["", &self.node].into_iter().flat_map(of_resource);
         limits.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     }
 }

@@ -91,11 +91,16 @@ fn delete_all(
 ) -> Result<DeleteAclsResponse, ApiError> {
     let (mut response, mut found) = (DeleteAclsResponse::default(), BTreeMap::new());
     let acls = turn.latest().acls().clone();
+    let by_principal = group_by_principal(&acls, filters);
     let (mut comparisons, mut bytes) = (0, 0);
     for filter in filters.iter().map(Filter::from) {
         let (error_code, error_message) = ApiError::fields(filter.check());
         let mut result = DeleteAclsFilterResult { error_code, error_message, ..Default::default() };
-        for acl in filter.candidates(&acls).take_while(|_| error_code == code::NONE) {
+        let candidates = match filter.principal_without_name() {
+            Some(principal) => Box::new(by_principal[principal].iter().copied()),
+            None => filter.candidates(&acls),
+        };
+        for acl in candidates.take_while(|_| error_code == code::NONE) {
             comparisons += 1;
             if filter.matches(acl) {
                 found.insert(acl.id, acl);
@@ -117,6 +122,24 @@ fn delete_all(
         audit!(turn, acl = acl_text(acl), "deleting an ACL");
     }
     Ok(response)
+}
+
+/// Finds, in one pass, the ACLs of each principal that a filter without a resource name selects.
+fn group_by_principal<'a>(
+    acls: &'a Acls,
+    filters: &'a [DeleteAclsFilter],
+) -> BTreeMap<&'a str, Vec<&'a Acl>> {
+    let principals = filters.iter().map(Filter::from).filter_map(Filter::principal_without_name);
+    let mut groups = BTreeMap::from_iter(principals.map(|principal| (principal, Vec::new())));
+    if groups.is_empty() {
+        return groups;
+    }
+    for acl in acls.iter() {
+        if let Some(group) = groups.get_mut(acl.principal.as_str()) {
+            group.push(acl);
+        }
+    }
+    groups
 }
 
 fn check_limits(removals: usize, comparisons: usize, bytes: usize) -> Result<(), ApiError> {

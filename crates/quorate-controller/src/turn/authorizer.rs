@@ -6,12 +6,14 @@
 mod log;
 mod rules;
 
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::message::ErrorCode;
 use quorate_driver::service::{Authorizer, Principal, RequestContext, ServiceRequest};
-use quorate_metadata::{Acl, Acls};
+use quorate_metadata::{Acl, AclPattern, Acls};
 use quorate_wire::message::ApiKey;
 
 use self::log::{Log, Need};
@@ -56,7 +58,8 @@ impl StandardAuthorizer {
         let acls = if is_super_user { None } else { lock(&self.acls).clone() };
         let api_name = api.name();
         let api = api.authorized_as();
-        Client { api, api_name, context: context.clone(), principal, is_super_user, acls }
+        let (context, deciding) = (context.clone(), RefCell::default());
+        Client { api, api_name, context, principal, is_super_user, acls, deciding }
     }
 
     /// Applies the rule of the client's API.
@@ -65,14 +68,14 @@ impl StandardAuthorizer {
         match rules::of(client.api) {
             None => {
                 let decision = Decision::denied("the API has no authorization rule");
-                self.log.write(client, None, decision, Need::Required);
+                self.log.write(client, None, &decision, Need::Required);
                 let message = format!("Request {name} has no authorization rule.");
                 Err(ApiError::new(code::CLUSTER_AUTHORIZATION_FAILED, message))
             }
             Some(Rule::Open) => Ok(()),
             Some(_) if !client.is_super_user && client.acls.is_none() => {
                 // Not an authorization error, which clients would treat as final.
-                self.log.write(client, None, Decision::denied(NOT_LOADED), Need::Required);
+                self.log.write(client, None, &Decision::denied(NOT_LOADED), Need::Required);
                 let message = "The controller has not loaded the ACLs. Try again later.";
                 Err(ApiError::new(code::UNKNOWN_SERVER_ERROR, message))
             }
@@ -101,16 +104,11 @@ impl StandardAuthorizer {
         need: Need,
     ) -> bool {
         let decision = self.decide(client, operation, resource);
-        self.log.write(client, Some((operation, resource)), decision, need);
+        self.log.write(client, Some((operation, resource)), &decision, need);
         decision.is_allowed
     }
 
-    fn decide<'a>(
-        &self,
-        client: &'a Client,
-        operation: Operation,
-        resource: Resource<'a>,
-    ) -> Decision<'a> {
+    fn decide(&self, client: &Client, operation: Operation, resource: Resource<'_>) -> Decision {
         if client.is_super_user {
             return Decision::allowed("super user");
         }
@@ -120,16 +118,11 @@ impl StandardAuthorizer {
             true => Decision::allowed("the resource has no ACL"),
             false => Decision::denied("no ACL allows it"),
         };
-        for pattern in patterns {
-            let own = acls.of_pattern(pattern, Some(&client.principal));
-            for acl in own.chain(acls.of_pattern(pattern, Some("User:*"))) {
-                if operation.is_covered_by(acl) && acl.covers(client.context.address) {
-                    if acl.permission_type != Acl::ALLOW {
-                        return Decision { acl: Some(acl), ..Decision::denied("an ACL denies it") };
-                    }
-                    decision = Decision { acl: Some(acl), ..Decision::allowed("an ACL allows it") };
-                }
+        for acl in patterns.filter_map(|pattern| client.deciding_acl(acls, operation, pattern)) {
+            if acl.permission_type != Acl::ALLOW {
+                return Decision { acl: Some(acl), ..Decision::denied("an ACL denies it") };
             }
+            decision = Decision { acl: Some(acl), ..Decision::allowed("an ACL allows it") };
         }
         decision
     }
@@ -145,15 +138,14 @@ impl Authorizer for StandardAuthorizer {
     }
 }
 
-#[derive(Clone, Copy)]
-struct Decision<'a> {
+struct Decision {
     is_allowed: bool,
     reason: &'static str,
     /// The ACL that decided.
-    acl: Option<&'a Acl>,
+    acl: Option<Rc<Acl>>,
 }
 
-impl Decision<'_> {
+impl Decision {
     fn allowed(reason: &'static str) -> Self {
         Decision { is_allowed: true, reason, acl: None }
     }
@@ -173,6 +165,39 @@ struct Client {
     principal: String,
     is_super_user: bool,
     acls: Option<Acls>,
+    /// The result for each pattern so far. A pattern can have thousands of hosts, and cover
+    /// thousands of the request's resources.
+    deciding: RefCell<BTreeMap<Question, Option<Rc<Acl>>>>,
+}
+
+/// An operation, and the resource type, pattern type and name of a pattern.
+type Question = (i8, i8, i8, String);
+
+impl Client {
+    /// Returns an ACL of this pattern that denies the operation, or else one that allows it.
+    fn deciding_acl(
+        &self,
+        acls: &Acls,
+        operation: Operation,
+        pattern: AclPattern<'_>,
+    ) -> Option<Rc<Acl>> {
+        let search = || {
+            let own = acls.of_pattern(pattern, Some(&self.principal));
+            let mut found = None;
+            for acl in own.chain(acls.of_pattern(pattern, Some("User:*"))) {
+                if operation.is_covered_by(acl) && acl.covers(self.context.address) {
+                    found = Some(acl);
+                    if acl.permission_type != Acl::ALLOW {
+                        break;
+                    }
+                }
+            }
+            found.cloned().map(Rc::new)
+        };
+        let (resource_type, pattern_type, name) = pattern;
+        let question = (operation as i8, resource_type, pattern_type, name.to_owned());
+        self.deciding.borrow_mut().entry(question).or_insert_with(search).clone()
+    }
 }
 
 /// The permissions of a request's client. Without an authorizer, it allows everything.

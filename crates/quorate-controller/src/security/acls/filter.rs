@@ -57,6 +57,11 @@ impl<'a> Filter<'a> {
         Ok(())
     }
 
+    /// The principal, if no resource name narrows the search.
+    pub(super) fn principal_without_name(self) -> Option<&'a str> {
+        self.principal.filter(|_| self.name.is_none())
+    }
+
     /// Lists the ACLs that match the resource name, grouped by pattern.
     pub(super) fn candidates(self, acls: &'a Acls) -> Box<dyn Iterator<Item = &'a Acl> + 'a> {
         let Some(name) = self.name else { return Box::new(acls.iter()) };

@@ -40,7 +40,7 @@ impl Log {
         &self,
         client: &Client,
         action: Option<(Operation, Resource<'_>)>,
-        decision: Decision<'_>,
+        decision: &Decision,
         need: Need,
     ) {
         let (address, api, reason) = (client.context.address, client.api_name, decision.reason);
@@ -52,7 +52,7 @@ impl Log {
             ($level:ident, $message:literal) => {
                 event!(
                     target: DECISIONS, Level::$level, principal = principal(), %address, api,
-                    operation, resource = resource(), reason, acl = decision.acl.map(acl_text),
+                    operation, resource = resource(), reason, acl = decision.acl.as_deref().map(acl_text),
                     $message
                 )
             };

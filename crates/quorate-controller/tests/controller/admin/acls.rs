@@ -145,3 +145,15 @@ fn oversized_requests_write_nothing() {
     assert_eq!(remove(&mut h, vec![filter(3, Some("long")); 2000])[0], (POLICY_VIOLATION, 0));
     assert_eq!(h.take_records(), []);
 }
+
+#[test]
+fn filters_by_principal_do_not_each_read_all_acls() {
+    let mut h = secured(&[]);
+    add(&mut h, (0..4000).map(|n| format!("2 t{} 3 User:u{} * 3 3", n % 2, n / 2)));
+    let by_principal =
+        |n| DeleteAclsFilter { principal_filter: Some(format!("User:u{n}")), ..filter(1, None) };
+    // A scan for each filter would exceed the limit of comparisons.
+    let results = remove(&mut h, (1..3001).map(by_principal).collect());
+    assert_eq!(results, [vec![(0, 2); 1999], vec![(0, 0); 1001]].concat());
+    assert_eq!(h.state().acls().iter().count(), 2);
+}
