@@ -44,9 +44,10 @@ pub(crate) use self::registration::{register, unregister};
 use self::removal::FenceReason;
 pub(crate) use self::removal::Removals;
 use self::sessions::Sessions;
-use crate::partitions::{PendingAlteration, PendingElection, Replaced, Sweeps};
+use crate::partitions::{Clearing, PendingAlteration, PendingElection, Replaced, Sweeps};
 use crate::turn::Turn;
 use crate::turn::error::{ApiError, code};
+use crate::turn::request::Postponed;
 use crate::turn::workload::Workload;
 
 /// The pause after a step whose records could not be appended.
@@ -84,8 +85,11 @@ pub(crate) struct Brokers {
     replaced: Replaced,
     alterations: VecDeque<PendingAlteration>,
     elections: VecDeque<PendingElection>,
+    clearings: VecDeque<Clearing>,
+    /// The heartbeats whose unfencings did not fit into their rounds.
+    unfencings: VecDeque<Postponed>,
     /// The kinds of work, starting with the one that has waited longest.
-    rotation: [Work; 5],
+    rotation: [Work; 7],
     paused_until: Instant,
     /// Limits the warnings about rejected registrations, by error code.
     rejections: RateLimit<i16>,
@@ -98,6 +102,8 @@ enum Work {
     Alteration,
     Election,
     Wait,
+    Clearing,
+    Unfencing,
 }
 
 impl Brokers {
@@ -121,7 +127,17 @@ impl Brokers {
             replaced: Replaced::default(),
             alterations: VecDeque::new(),
             elections: VecDeque::new(),
-            rotation: [Work::Removal, Work::Sweep, Work::Alteration, Work::Election, Work::Wait],
+            clearings: VecDeque::new(),
+            unfencings: VecDeque::new(),
+            rotation: [
+                Work::Removal,
+                Work::Sweep,
+                Work::Alteration,
+                Work::Election,
+                Work::Wait,
+                Work::Clearing,
+                Work::Unfencing,
+            ],
             paused_until: Instant::default(),
             rejections: RateLimit::default(),
         };
@@ -266,6 +282,14 @@ impl Brokers {
         self.elections.push_back(election);
     }
 
+    pub(crate) fn is_clearing(&self) -> bool {
+        !self.clearings.is_empty()
+    }
+
+    pub(crate) fn queue_clearing(&mut self, clearing: Clearing) {
+        self.clearings.push_back(clearing);
+    }
+
     pub(crate) fn continue_later(&mut self, alteration: PendingAlteration) {
         self.alterations.push_back(alteration);
     }
@@ -323,6 +347,8 @@ impl Brokers {
             Work::Wait => self.next_wait_end(),
             Work::Alteration => (!self.alterations.is_empty()).then_some(Instant::default()),
             Work::Election => (!self.elections.is_empty()).then_some(Instant::default()),
+            Work::Unfencing => (!self.unfencings.is_empty()).then_some(Instant::default()),
+            Work::Clearing => (!self.clearings.is_empty()).then_some(Instant::default()),
         }
     }
 
@@ -343,6 +369,17 @@ impl Brokers {
             Work::Election => {
                 if let Some(rest) = self.elections.pop_front().and_then(|it| it.step(self, turn)) {
                     self.elections.push_front(rest);
+                }
+                Ok(())
+            }
+            Work::Unfencing => {
+                turn.requests.resumed.extend(self.unfencings.pop_front());
+                Ok(())
+            }
+            Work::Clearing => {
+                let clearing = self.clearings.pop_front();
+                if let Some(rest) = clearing.and_then(|clearing| clearing.step(self, turn)) {
+                    self.clearings.push_front(rest);
                 }
                 Ok(())
             }

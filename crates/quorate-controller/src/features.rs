@@ -26,6 +26,7 @@ use quorate_wire::metadata::{ConfigRecord, FeatureLevelRecord, MetadataRecord};
 use tracing::warn;
 
 use self::validation::{UPGRADE, failure, validate};
+use crate::brokers::Brokers;
 use crate::configs;
 use crate::partitions::StaleElrs;
 use crate::settings::ControllerConfig;
@@ -94,6 +95,7 @@ pub(crate) fn published(config: &ControllerConfig, committed: &Summary) -> Featu
 
 /// Handles UpdateFeatures.
 pub(crate) fn update(
+    brokers: &mut Brokers,
     pending_updates: &mut PendingUpdates,
     turn: &mut Turn<'_, '_>,
     responder: Responder<UpdateFeaturesRequest>,
@@ -102,6 +104,11 @@ pub(crate) fn update(
         Ok(updates) => updates,
         Err(error) => return responder.respond(turn, Err(error)),
     };
+    if !responder.request().validate_only
+        && stale_elrs(turn.latest(), &updates).postpone(brokers, turn, &responder.reply)
+    {
+        return;
+    }
     let kraft = updates.iter().find(|it| it.feature == KRAFT_VERSION && it.upgrade_type == UPGRADE);
     let result = match kraft.map(|update| raft_request(&responder, update)) {
         Some(Some(request)) => {
@@ -170,15 +177,11 @@ fn write(
     updates.retain(|update| update.feature != KRAFT_VERSION);
     // The other features can depend on it.
     updates.sort_by_key(|update| update.feature != METADATA_VERSION);
-    let elr = updates.iter().find(|update| update.feature == ELIGIBLE_LEADER_REPLICAS);
-    let enables_elr = elr.map(|update| update.max_version_level > 0);
-    let min_isrs = if enables_elr == Some(true) { uniform_min_isr(turn) } else { Vec::new() };
+    let min_isrs =
+        if enables_elr(&updates) == Some(true) { uniform_min_isr(turn) } else { Vec::new() };
     let mut records = Vec::from_iter(min_isrs.iter().cloned().map(MetadataRecord::Config));
-    let stale = match enables_elr == Some(!turn.latest().elr_enabled()) {
-        true => StaleElrs::of_feature_switch(turn.latest()),
-        false => StaleElrs::default(),
-    };
-    records.extend(stale.topics);
+    let mut stale = stale_elrs(turn.latest(), &updates);
+    records.append(&mut stale.topics);
     records.extend(updates.iter().map(|update| {
         MetadataRecord::FeatureLevel(FeatureLevelRecord {
             name: update.feature.clone(),
@@ -190,7 +193,7 @@ fn write(
         turn.check_atomic(&records)?;
     } else {
         let before = turn.latest().clone();
-        turn.append_atomic_after(stale.partitions, records)?;
+        turn.append_atomic_after(stale.partitions(&before), records)?;
         for record in &min_isrs {
             log_min_isr(turn, &before, record);
         }
@@ -208,6 +211,20 @@ fn write(
         results: results.collect(),
         ..Default::default()
     })
+}
+
+/// Whether eligible leader replicas are on afterwards, if the updates name that feature.
+fn enables_elr(updates: &[&FeatureUpdateKey]) -> Option<bool> {
+    let elr = updates.iter().find(|update| update.feature == ELIGIBLE_LEADER_REPLICAS);
+    elr.map(|update| update.max_version_level > 0)
+}
+
+fn stale_elrs(latest: &Metadata, updates: &[&FeatureUpdateKey]) -> StaleElrs {
+    if enables_elr(updates) == Some(!latest.elr_enabled()) {
+        StaleElrs::of_feature_switch(latest)
+    } else {
+        StaleElrs::default()
+    }
 }
 
 /// Returns the records that give all nodes the same default `min.insync.replicas`. The ELR is

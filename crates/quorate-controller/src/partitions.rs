@@ -23,6 +23,6 @@ pub(crate) use self::false_claims::FalseClaims;
 pub(crate) use self::reassign::{RunningPlan, reassign};
 pub(crate) use self::reassignments::list_reassignments;
 pub(crate) use self::replaced::Replaced;
-pub(crate) use self::stale_elrs::StaleElrs;
+pub(crate) use self::stale_elrs::{Clearing, StaleElrs};
 pub(crate) use self::sweeps::Sweeps;
 pub(crate) use self::updater::Updater;

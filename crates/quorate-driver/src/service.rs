@@ -70,6 +70,12 @@ pub trait Service: StateMachine {
         false
     }
 
+    /// The work, as reported by [`Context::spend`], beyond which a round of events ends. Its tick
+    /// and its request without priority then wait for a later round.
+    fn round_budget(&self) -> usize {
+        usize::MAX
+    }
+
     /// Handles one event. Nothing else is applied or handled meanwhile, so split long work into
     /// steps and continue it on a [`ServiceEvent::Tick`].
     fn handle(&mut self, event: ServiceEvent, cx: &mut Context<'_>);

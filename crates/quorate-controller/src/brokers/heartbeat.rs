@@ -2,10 +2,12 @@
 //!
 //! A broker abandons a heartbeat after two seconds, so the response never waits for a removal. It
 //! reports the state in the log, and a later heartbeat sees the result.
+//!
+//! Only an unfencing can wait for a later round. It shares a batch with its elections, because a Java
+//! successor would not make up for them, and the broker starts to serve with the response.
 
 use std::collections::BTreeSet;
 
-use quorate_core::Instant;
 use quorate_maintenance::leaders::LogRecords;
 use quorate_metadata::{Broker, Metadata};
 use quorate_wire::Uuid;
@@ -17,7 +19,7 @@ use super::state::{Report, State, Transition, transition};
 use super::{Brokers, Ranking, registration_change};
 use crate::turn::Turn;
 use crate::turn::error::ApiError;
-use crate::turn::request::Responder;
+use crate::turn::request::{Postponed, Responder};
 
 const UNFENCE: i8 = -1;
 const ENTER_CONTROLLED_SHUTDOWN: i8 = 1;
@@ -30,8 +32,9 @@ pub(crate) fn heartbeat(
     turn: &mut Turn<'_, '_>,
     responder: Responder<BrokerHeartbeatRequest>,
 ) {
-    let result =
-        brokers.heartbeat(turn, responder.request(), responder.arrival(), replicas, ranking);
+    let Some(result) = brokers.heartbeat(turn, &responder, replicas, ranking).transpose() else {
+        return brokers.unfencings.push_back(Postponed::new(turn, &responder.reply));
+    };
     let id = responder.request().broker_id;
     match &result {
         Ok(_) => turn.requests.rejections.on_heartbeat(turn.cx.now(), id),
@@ -41,14 +44,15 @@ pub(crate) fn heartbeat(
 }
 
 impl Brokers {
+    /// Returns `None` if the session is renewed, but the unfencing has to wait.
     fn heartbeat(
         &mut self,
         turn: &mut Turn<'_, '_>,
-        request: &BrokerHeartbeatRequest,
-        arrival: Instant,
+        responder: &Responder<BrokerHeartbeatRequest>,
         replicas: Option<usize>,
         ranking: Ranking<'_>,
-    ) -> Result<BrokerHeartbeatResponse, ApiError> {
+    ) -> Result<Option<BrokerHeartbeatResponse>, ApiError> {
+        let (request, arrival) = (responder.request(), responder.arrival());
         let (id, epoch) = (request.broker_id, request.broker_epoch);
         let applied = request.current_metadata_offset;
         self.check_epoch(turn.latest(), id, epoch)?;
@@ -82,6 +86,10 @@ impl Brokers {
         let broker = self.check_epoch(turn.latest(), id, epoch)?;
         let next = transition(self.state(turn.latest(), broker), report);
         if next == Transition::Unfence && !self.is_held(id) {
+            let has_elections = turn.latest().offline_partition_count() > 0;
+            if has_elections && !turn.cx.may_start_work() && !responder.reply.was_postponed {
+                return Ok(None);
+            }
             self.unfence(turn, request)?;
             // It was not ranked while it was fenced, and can join an ISR before the next ranking.
             self.next_ranking = turn.now();
@@ -96,12 +104,12 @@ impl Brokers {
             self.stopped.insert(id, (epoch, turn.now()));
         }
         let is_fenced = self.check_epoch(turn.latest(), id, epoch)?.is_fenced();
-        Ok(BrokerHeartbeatResponse {
+        Ok(Some(BrokerHeartbeatResponse {
             is_caught_up,
             is_fenced,
             should_shut_down,
             ..Default::default()
-        })
+        }))
     }
 
     fn state(&self, latest: &Metadata, broker: &Broker) -> State {

@@ -103,13 +103,17 @@ pub(crate) fn alter<R: Alteration>(
         };
         let is_forwarded = responder.reply.envelope.is_some();
         let mode = Mode { replaces_all: R::REPLACES_ALL, is_forwarded };
-        let written =
-            generate(turn, &changes, mode, &mut results).and_then(|records| {
-                match request.validate_only() {
-                    true => records.validate(turn),
-                    false => records.append(turn),
+        let written = match generate(turn, &changes, mode, &mut results) {
+            Err(error) => Err(error),
+            Ok((records, _)) if request.validate_only() => records.validate(turn),
+            Ok((mut records, stale)) => {
+                if stale.postpone(brokers, turn, &responder.reply) {
+                    return;
                 }
-            });
+                records.precede_with(stale.partitions(turn.latest()));
+                records.append(turn)
+            }
+        };
         if let Err(error) = written {
             return responder.respond(turn, Err(error));
         }
@@ -225,7 +229,7 @@ fn generate(
     changes: &[(Target<'_>, Vec<Edit<'_>>)],
     mode: Mode,
     results: &mut Results,
-) -> Result<Records, ApiError> {
+) -> Result<(Records, StaleElrs), ApiError> {
     let (mut records, mut cleared) = (Records::new(turn), Vec::new());
     for (target, edits) in changes {
         let updates = change::plan(turn, *target, edits, mode);
@@ -251,9 +255,8 @@ fn generate(
     for topic in cleared {
         stale.add(turn.latest(), topic);
     }
-    stale.topics.into_iter().try_for_each(|record| records.push(record))?;
-    records.precede_with(stale.partitions);
-    Ok(records)
+    stale.topics.drain(..).try_for_each(|record| records.push(record))?;
+    Ok((records, stale))
 }
 
 fn result<T>(

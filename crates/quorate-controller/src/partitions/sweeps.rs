@@ -103,9 +103,11 @@ impl Sweeps {
         if config.paces_rebalance && turn.latest().summary().imbalanced_partition_count() > 0 {
             self.warming.insert(broker, turn.now() + config.scaled(WARM_UP));
         }
+        let offline = turn.latest().offline_partition_count();
         let mut updater = Updater::new(turn, removals).with_unfenced(broker);
         let leaderless = turn.latest().partitions_in(PartitionSet::Leaderless, None);
-        if updater.update_at_most(turn.config().atomic_partitions, leaderless) {
+        let limit = config.atomic_partitions;
+        if offline <= limit && updater.update_at_most(limit, leaderless) {
             return updater.into_records();
         }
         if self.leaderless.cursor.is_some() {

@@ -111,6 +111,7 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         // The cache misses of a short loop overlap. Between changes, each would be waited for.
         step.iter().for_each(|partition| _ = black_box(partition.directories().last()));
         self.records.reserve(step.len());
+        self.turn.cx.spend(step.len());
         for &partition in &step {
             self.follow_brokers(partition);
         }
@@ -126,6 +127,7 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
         let all: Vec<_> = partitions.by_ref().take(limit).collect();
         let fits = partitions.next().is_none();
         if fits {
+            self.turn.cx.spend(all.len());
             all.into_iter().for_each(|partition| self.follow_brokers(partition));
         }
         fits

@@ -19,7 +19,7 @@ use crate::service::State;
 use crate::turn::audit::Requester;
 use crate::turn::error::{ApiError, code};
 use crate::turn::forwarded::Forwarded;
-use crate::turn::request::{Api, Reply, Responder};
+use crate::turn::request::{Api, Postponed, Reply, Responder};
 use crate::turn::{Turn, quorum};
 use crate::{controllers, features, partitions, topics};
 
@@ -58,7 +58,7 @@ static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         raft::<DescribeQuorumRequest>(),
         with_brokers(partitions::alter_partition),
         deferred(|active, turn, responder| {
-            features::update(&mut active.feature_updates, turn, responder)
+            features::update(&mut active.brokers, &mut active.feature_updates, turn, responder)
         })
         .forwardable(),
         Route::new(envelope::open),
@@ -109,11 +109,28 @@ pub(crate) fn dispatch(
     // Only an Envelope dispatches a second request in the same event.
     let forwarder = turn.requester.take().map(|outer| outer.context.principal);
     turn.requester = Some(Requester { context: request.context().clone(), forwarder });
-    let reply = Reply { id, request, envelope, encode_error: route.encode_error };
+    let reply =
+        Reply { id, request, envelope, encode_error: route.encode_error, was_postponed: false };
     if let Some(reply) = reply.authorize(turn) {
         (route.handle)(state, turn, reply);
     }
     Ok(())
+}
+
+/// Runs the handlers of the postponed requests whose wait has ended.
+pub(crate) fn resume(state: &mut State, turn: &mut Turn<'_, '_>) {
+    for Postponed { reply, requester } in std::mem::take(&mut turn.requests.resumed) {
+        if reply.request.is_abandoned() {
+            turn.requests.open.remove(&reply.id);
+            turn.cx.close(reply.id);
+            continue;
+        }
+        let route = ROUTES.iter().find(|route| route.spec.api == reply.request.api());
+        let route = route.expect("a route has postponed the request");
+        turn.requester = requester;
+        (route.handle)(state, turn, reply);
+        turn.requester = None;
+    }
 }
 
 type Handler = Box<dyn Fn(&mut State, &mut Turn<'_, '_>, Reply) + Send + Sync>;

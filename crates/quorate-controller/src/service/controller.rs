@@ -384,6 +384,10 @@ impl Service for Controller {
         matches!(&self.state.role, Role::Active(active) if active.brokers.has_unfinished_pass())
     }
 
+    fn round_budget(&self) -> usize {
+        self.config.step_partitions.max(1)
+    }
+
     fn features(&self) -> Features {
         features::published(&self.config, self.image.committed_summary())
     }
@@ -457,6 +461,7 @@ impl Service for Controller {
                     turn.update_probes();
                 }
                 state.role.on_tick(turn, &state.health, helpers);
+                apis::resume(state, turn);
                 if should_count {
                     for waiter in state.health.census.step(turn, &state.health.links) {
                         describe_brokers::on_counted(state, turn, waiter);

@@ -13,6 +13,7 @@ use quorate_wire::message::{ApiKey, Request};
 use quorate_wire::{DecodeError, DecodeErrorKind, Message};
 use tracing::{error, warn};
 
+use super::audit::Requester;
 use super::authorizer::{Access, StandardAuthorizer};
 use super::error::{ApiError, code};
 use super::monitor::Monitor;
@@ -56,6 +57,8 @@ pub(crate) struct Requests {
     pub(crate) monitor: Option<Monitor>,
     /// Requests that a handler of the active controller has not responded to yet.
     pub(crate) open: BTreeMap<ReplyId, Reply>,
+    /// Postponed requests whose wait has ended in this event.
+    pub(crate) resumed: Vec<Postponed>,
     /// Requests that wait for the Raft layer.
     pub(crate) raft_calls: BTreeMap<CallId, Reply>,
     /// Requests that were open when the leadership ended.
@@ -93,6 +96,23 @@ pub(crate) struct Reply {
     pub(crate) envelope: Option<Forwarded>,
     /// [`Api::encode_error`] of the request's API.
     pub(crate) encode_error: fn(&ServiceRequest, &ApiError) -> Option<Bytes>,
+    /// Whether its handler runs for the second time.
+    pub(crate) was_postponed: bool,
+}
+
+/// A request that has written nothing, and is handled again from its start after other work. If the
+/// leadership ends first, it fails with NOT_CONTROLLER.
+pub(crate) struct Postponed {
+    pub(crate) reply: Reply,
+    pub(crate) requester: Option<Requester>,
+}
+
+impl Postponed {
+    pub(crate) fn new(turn: &mut Turn<'_, '_>, reply: &Reply) -> Postponed {
+        turn.requests.open.insert(reply.id, reply.clone());
+        let reply = Reply { was_postponed: true, ..reply.clone() };
+        Postponed { reply, requester: turn.requester.take() }
+    }
 }
 
 impl Reply {

@@ -22,6 +22,7 @@ mod reassignments;
 mod reformatting;
 mod registration;
 mod retired;
+mod rounds;
 mod steps;
 mod unregistration;
 mod versions;

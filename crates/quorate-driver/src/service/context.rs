@@ -1,5 +1,7 @@
 //! The operations available to a service while it handles an event.
 
+use std::cell::Cell;
+
 use bytes::{Bytes, BytesMut};
 use quorate_core::message::KRaftVersion;
 use quorate_core::{Instant, NodeId, Offset};
@@ -41,6 +43,8 @@ pub(super) struct State {
     pub(super) kraft_version: KRaftVersion,
     pub(super) voters: Vec<NodeId>,
     pub(super) failover_timeout_at: Instant,
+    /// The rest of this round's budget, or `None` once that is exceeded.
+    pub(super) budget: Cell<Option<usize>>,
     config: HostConfig,
     random: Xoshiro256PlusPlus,
     last_id: u64,
@@ -54,6 +58,7 @@ impl State {
             kraft_version: KRaftVersion(0),
             voters: Vec::new(),
             failover_timeout_at: Instant::default(),
+            budget: Cell::new(None),
             random: Xoshiro256PlusPlus::from_seed(config.seed),
             config,
             last_id: 0,
@@ -63,6 +68,10 @@ impl State {
     pub(super) fn capacity(&self) -> usize {
         let used = self.writer.as_ref().map_or(0, |writer| writer.bytes);
         self.config.max_uncommitted_bytes.max(1).saturating_sub(used)
+    }
+
+    pub(super) fn is_over_budget(&self) -> bool {
+        self.budget.get().is_none()
     }
 
     pub(super) fn stop_leading(&mut self) {
@@ -141,6 +150,17 @@ impl Context<'_> {
     /// wait for commits.
     pub fn append_capacity(&self) -> usize {
         self.state.capacity()
+    }
+
+    /// Counts work against the [budget](super::Service::round_budget) of this round.
+    pub fn spend(&self, work: usize) {
+        self.state.budget.update(|rest| rest?.checked_sub(work));
+    }
+
+    /// Whether this round is within its budget, and there is no back-pressure. Otherwise, a priority
+    /// request should leave its long work to a tick.
+    pub fn may_start_work(&self) -> bool {
+        !self.state.is_over_budget() && self.state.capacity() > 0
     }
 
     /// Appends records in one batch, after all earlier appends of the service.

@@ -159,6 +159,8 @@ pub struct ServiceHost<S> {
     internal: VecDeque<ServiceEvent>,
     priority: VecDeque<ServiceEvent>,
     normal: VecDeque<ServiceEvent>,
+    /// Whether a tick has used up the last round, so that a request comes before the next tick.
+    is_request_next: bool,
 }
 
 impl<S: Service> ServiceHost<S> {
@@ -173,6 +175,7 @@ impl<S: Service> ServiceHost<S> {
             internal: VecDeque::new(),
             priority: VecDeque::new(),
             normal: VecDeque::new(),
+            is_request_next: false,
         }
     }
 
@@ -224,9 +227,11 @@ impl<S: Service> ServiceHost<S> {
     }
 
     /// Runs one round: all internal events and priority requests, a tick if it is due, and one
-    /// other request. Push the inputs that arrived before `now` first, so that a timeout never
-    /// overtakes the heartbeat that would have reset it.
+    /// other request. The last two wait if the round has exceeded its
+    /// [budget](Service::round_budget). Push the inputs that arrived before `now` first, so that a
+    /// timeout never overtakes the heartbeat that would have reset it.
     pub fn poll(&mut self, now: Instant) {
+        self.state.budget.set(Some(self.service.round_budget()));
         while let Some(event) = self.internal.pop_front().or_else(|| self.priority.pop_front()) {
             self.handle(now, event);
         }
@@ -238,11 +243,16 @@ impl<S: Service> ServiceHost<S> {
             self.state.actions.push(ServiceAction::Reply { id: *id, response: None });
             self.normal.pop_front();
         }
-        if self.state.capacity() == 0 {
+        if self.state.capacity() == 0 || self.state.is_over_budget() {
             return;
         }
-        if self.service.deadline().is_some_and(|deadline| deadline <= now) {
+        let skips_tick = std::mem::take(&mut self.is_request_next) && !self.normal.is_empty();
+        if !skips_tick && self.service.deadline().is_some_and(|deadline| deadline <= now) {
             self.handle(now, ServiceEvent::Tick);
+        }
+        if self.state.is_over_budget() {
+            self.is_request_next = true;
+            return;
         }
         // Even if the tick used up the capacity: a long operation must not starve requests.
         if let Some(event) = self.normal.pop_front() {

@@ -140,6 +140,10 @@ impl Service for Probe {
         self.controller.apis()
     }
 
+    fn round_budget(&self) -> usize {
+        self.controller.round_budget()
+    }
+
     fn features(&self) -> Features {
         self.controller.features()
     }

@@ -40,14 +40,16 @@ struct Step {
 }
 
 impl Brokers {
-    /// Runs the first step of a broker's removal, unless other removals are waiting. A removal that
-    /// fits one batch then ends within the heartbeat that caused it.
+    /// Runs the first step of a broker's removal, unless other removals are waiting or the round is
+    /// full. A removal that fits one batch then ends within the heartbeat that caused it.
     pub(in crate::brokers) fn step_new_removal(
         &mut self,
         turn: &mut Turn<'_, '_>,
         broker: i32,
     ) -> Result<(), ApiError> {
-        if self.removals.queue == [broker] && self.removals.by_broker[&broker].cursor.is_none() {
+        let is_next = self.removals.queue == [broker];
+        if is_next && self.removals.by_broker[&broker].cursor.is_none() && turn.cx.may_start_work()
+        {
             self.step_removal(turn)?;
         }
         Ok(())
