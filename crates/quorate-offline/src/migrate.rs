@@ -136,12 +136,12 @@ impl Report {
             true => self.check_startup(fs, config, progress),
             false => files::directory(fs, dir, progress),
         };
-        match replay.and_then(|replay| Ok((replay.records()?, replay))) {
+        match replay.and_then(|replay| Ok((replay.other_records()?, replay))) {
             Ok((records, replay)) => {
                 self.check_features(config, &replay);
                 self.check_quorum(fs, config, &replay);
                 self.check_brokers(config, replay.metadata());
-                self.check_records(config, &records);
+                self.check_records(config, &replay, &records);
             }
             Err(_) if is_damaged => self.warn(
                 "the metadata was not checked because the files are damaged",
@@ -316,7 +316,7 @@ impl Report {
     }
 
     /// Finds the settings in the metadata that a Java controller applies to its own listeners.
-    fn check_records(&mut self, config: &Config, records: &[MetadataRecord]) {
+    fn check_records(&mut self, config: &Config, replay: &Replay, records: &[MetadataRecord]) {
         let settings = config.settings();
         let value = |key: &str| settings.iter().find(|s| s.key == key).map(|s| s.value.as_str());
         let listeners = value("controller.listener.names").unwrap_or("").to_lowercase();
@@ -324,15 +324,13 @@ impl Report {
         let mut dynamic = std::collections::BTreeMap::new();
         // A value for this node replaces the cluster-wide default.
         for resource in ["", &node] {
-            for record in records {
-                if let MetadataRecord::Config(c) = record
-                    && (c.resource_type, c.resource_name.as_str()) == (BROKER_RESOURCE, resource)
-                {
-                    dynamic.insert(&c.name, c.value.as_deref().unwrap_or(""));
+            for record in replay.configs(Some((BROKER_RESOURCE, resource))) {
+                if let MetadataRecord::Config(config) = record {
+                    dynamic.insert(config.name, config.value.unwrap_or_default());
                 }
             }
         }
-        for (key, set) in dynamic {
+        for (key, set) in &dynamic {
             let strip = |name: &str| key.strip_prefix(&format!("listener.name.{}.", name.trim()));
             let base = listeners.split(',').find_map(strip).unwrap_or(key);
             let message =

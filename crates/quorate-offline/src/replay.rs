@@ -11,7 +11,7 @@ use quorate_metadata::{Metadata, MetadataImage};
 use quorate_storage::checkpoint::BOOTSTRAP;
 use quorate_wire::batch::{self, Batch};
 use quorate_wire::control::{ControlRecord, VotersRecordVoter};
-use quorate_wire::metadata::MetadataRecord;
+use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
 
 use crate::ErrorKind::Damaged;
 use crate::{Result, secrets};
@@ -132,16 +132,33 @@ impl Replay {
         self.image.latest()
     }
 
-    /// Returns the current records other than topics and partitions, with secrets masked.
-    pub fn records(&self) -> Result<Vec<MetadataRecord>> {
+    /// Returns the current records other than topics, partitions and configs, with secrets masked.
+    pub fn other_records(&self) -> Result<Vec<MetadataRecord>> {
         let mut records = Vec::new();
-        for value in self.image.snapshot().into_iter().flatten() {
+        for value in self.image.other_records().into_iter().flatten() {
             let (mut record, _) = MetadataRecord::decode(value).map_err(|it| Damaged.error(it))?;
-            if !matches!(record, MetadataRecord::Topic(_) | MetadataRecord::Partition(_)) {
-                secrets::mask(&mut record);
-                records.push(record);
-            }
+            secrets::mask(&mut record);
+            records.push(record);
         }
         Ok(records)
+    }
+
+    /// Lists the configs of all resources, or of the one with this type and name, as records with
+    /// secrets masked.
+    pub fn configs(&self, only: Option<(i8, &str)>) -> impl Iterator<Item = MetadataRecord> {
+        let all = self.metadata().all_configs();
+        let selected = all
+            .filter(move |(kind, resource, ..)| only.is_none_or(|only| only == (*kind, *resource)));
+        selected.map(|(resource_type, resource, name, value)| {
+            let mut record = MetadataRecord::Config(ConfigRecord {
+                resource_type,
+                resource_name: resource.to_owned(),
+                name: name.to_owned(),
+                value: Some(value.to_owned()),
+                ..Default::default()
+            });
+            secrets::mask(&mut record);
+            record
+        })
     }
 }

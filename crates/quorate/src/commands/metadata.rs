@@ -85,7 +85,6 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
         }
         _ => args.flags.read(&args.controllers)?,
     };
-    let view = View::new(&replay, args.topic.as_deref(), args.filter)?;
     let mut sections = Section::value_variants().to_vec();
     sections.retain(|section| match section {
         _ if args.all => true,
@@ -95,6 +94,7 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
         Section::Partitions => args.topic.is_some(),
         _ => args.topic.is_none(),
     });
+    let view = View::new(&replay, &sections, args.topic.as_deref(), args.filter)?;
     args.flags.print(&view, &sections, out)
 }
 
@@ -111,7 +111,7 @@ impl Flags {
             None => &[Section::Topics],
         };
         self.print(
-            &View::new(&self.read(controllers)?, topic, PartitionFilter::default())?,
+            &View::new(&self.read(controllers)?, sections, topic, PartitionFilter::default())?,
             sections,
             out,
         )

@@ -82,12 +82,14 @@ pub(super) struct View<'a> {
     only_topic: Option<&'a str>,
     filter: PartitionFilter,
     topics: Vec<Topic<'a>>,
+    /// The records of the sections that have no typed table, if one of those is shown.
     records: Vec<MetadataRecord>,
 }
 
 impl<'a> View<'a> {
     pub(super) fn new(
         replay: &'a Replay,
+        sections: &[Section],
         only_topic: Option<&'a str>,
         filter: PartitionFilter,
     ) -> Result<View<'a>, Failure> {
@@ -103,7 +105,10 @@ impl<'a> View<'a> {
             topics.retain(|topic| partitions(topic).any(|partition| filter.accepts(&partition)));
         }
         topics.sort_by_key(Topic::name);
-        Ok(View { replay, only_topic, filter, topics, records: replay.records()? })
+        let typed = [Section::Features, Section::Topics, Section::Partitions, Section::Configs];
+        let are_all_typed = sections.iter().all(|section| typed.contains(section));
+        let records = if are_all_typed { Vec::new() } else { replay.other_records()? };
+        Ok(View { replay, only_topic, filter, topics, records })
     }
 
     pub(super) fn rows(&self, section: Section) -> Box<dyn Iterator<Item = Value> + '_> {
@@ -147,6 +152,11 @@ impl<'a> View<'a> {
                     })
                 })
             })),
+            Section::Configs => {
+                let configs =
+                    self.replay.configs(self.only_topic.map(|name| (TOPIC_RESOURCE, name)));
+                Box::new(configs.filter_map(move |record| self.row(section, &record)))
+            }
             _ => Box::new(self.records.iter().filter_map(move |record| self.row(section, record))),
         }
     }
@@ -168,10 +178,6 @@ impl<'a> View<'a> {
                 "listeners": listeners(&broker.end_points),
             }),
             (Section::Configs, MetadataRecord::Config(config)) => {
-                let resource = (config.resource_type, config.resource_name.as_str());
-                if self.only_topic.is_some_and(|topic| resource != (TOPIC_RESOURCE, topic)) {
-                    return None;
-                }
                 let code = config.resource_type.to_string();
                 let kind = match config.resource_type {
                     2 => "TOPIC",
