@@ -1,13 +1,16 @@
 //! Listing, demoting and promoting brokers.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_core::message::ErrorCode;
+use quorate_core::wording::join_ids;
 use quorate_rpc::extension::{ExtensionRequest, ExtensionResponse, is_supported};
 use quorate_wire::message::{
-    ApiKey, DEMOTED_CONFIG, DescribeBrokersResponse, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResource, IncrementalAlterableConfig, KeptLeaderships, PartitionCount,
+    ApiKey, DEMOTED_CONFIG, DescribeBrokersResponse, DescribedBroker,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResource, IncrementalAlterableConfig,
+    KeptLeaderships, PartitionCount,
 };
 use tokio::time::{Instant, sleep};
 
@@ -19,6 +22,7 @@ use crate::{Admin, Connection, Endpoint, Error, ErrorKind, QuorumDescription, Re
 
 const BROKER_RESOURCE: i8 = 4;
 const MAX_BROKER_SILENCE: Duration = Duration::from_secs(3);
+const LIST_BROKERS: &str = "`quorate broker list` shows the brokers";
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
@@ -34,7 +38,7 @@ pub struct BrokerList {
     pub warnings: Vec<String>,
 }
 
-/// The result of [`Admin::demote`].
+/// The result of [`Admin::demote`] for one broker.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Demotion {
@@ -52,7 +56,7 @@ pub struct Demotion {
     pub warnings: Vec<String>,
 }
 
-/// The result of [`Admin::promote`].
+/// The result of [`Admin::promote`] for one broker.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Promotion {
@@ -68,10 +72,42 @@ pub struct Promotion {
 /// The state of one demotion that outlives its retries.
 #[derive(Default)]
 struct Attempts {
-    /// Whether the broker was demoted at first, and its leaderships then.
-    before: Option<(bool, i32)>,
+    /// Whether each broker was demoted at first, and its leaderships then.
+    before: BTreeMap<i32, (bool, i32)>,
     was_sent: bool,
     is_stored: bool,
+}
+
+impl Attempts {
+    /// Judges the brokers once their demotions are stored.
+    fn outcome(&self, brokers: BTreeMap<i32, DescribedBroker>) -> Result<BTreeMap<i32, Demotion>> {
+        if let Some((id, _)) = brokers.iter().find(|(_, broker)| !broker.is_demoted) {
+            return Err(ErrorKind::Rejected
+                .error(format!("another client has promoted broker {id} in the meantime"))
+                .next("run this command again if it should be demoted"));
+        }
+        let left: i64 = brokers.values().map(|own| i64::from(own.movable_leaderships)).sum();
+        if left != 0 {
+            let named = name_brokers(&brokers.keys().copied().collect());
+            let verb = if brokers.len() == 1 { "is" } else { "are" };
+            return Err(ErrorKind::TimedOut
+                .error(format!("{named} {verb} demoted; leaderships left to move: {left}"))
+                .next("the controller keeps moving them; run this command again to wait"));
+        }
+        let results = brokers.into_iter().map(|(id, broker)| {
+            let (was_demoted, leaderships_before) = self.before[&id];
+            let demotion = Demotion {
+                changed: !was_demoted,
+                leaderships_before,
+                leaderships: broker.leaderships,
+                kept: broker.kept,
+                critical: broker.critical,
+                warnings: Vec::new(),
+            };
+            (id, demotion)
+        });
+        Ok(results.collect())
+    }
 }
 
 impl Admin {
@@ -140,23 +176,25 @@ impl Admin {
         Ok(brokers)
     }
 
-    /// Demotes a broker, and waits until it leads only where no other in-sync replica can. The
-    /// demotion lasts until [`Admin::promote`].
+    /// Demotes brokers in one request, and waits until they lead only where no other in-sync replica
+    /// can. A demotion lasts until [`Admin::promote`].
     ///
     /// # Errors
-    /// [`ErrorKind::Rejected`] if the broker is not registered.
+    /// [`ErrorKind::Rejected`] if a broker is not registered.
     /// [`ErrorKind::Unsupported`] if the leader is a Java controller or an older Quorate.
-    /// [`ErrorKind::TimedOut`] if the broker is demoted, but leaderships are still moving.
-    pub async fn demote(&self, broker: i32) -> Result<Demotion> {
+    /// [`ErrorKind::TimedOut`] if the brokers are demoted, but leaderships are still moving.
+    pub async fn demote(&self, ids: &BTreeSet<i32>) -> Result<BTreeMap<i32, Demotion>> {
         let (mut watch, mut attempts) = (Watch::new(self), Attempts::default());
         let error = loop {
             let quorum = match watch.poll().await {
                 Ok(quorum) => quorum,
                 Err(error) => break error,
             };
-            let error = match self.try_demote(&quorum.description, broker, &mut attempts).await {
-                Ok(done) => {
-                    return Ok(Demotion { warnings: self.check_voters(&quorum).await, ..done });
+            let error = match self.try_demote(&quorum.description, ids, &mut attempts).await {
+                Ok(mut done) => {
+                    let warnings = self.check_voters(&quorum).await;
+                    done.values_mut().for_each(|own| own.warnings.clone_from(&warnings));
+                    return Ok(done);
                 }
                 Err(error) => error,
             };
@@ -168,15 +206,15 @@ impl Admin {
             ErrorKind::Unreachable | ErrorKind::NoLeader | ErrorKind::Unsupported
                 if attempts.was_sent =>
             {
-                outcome_unknown(&format!("the demotion of broker {broker}"), &error)
+                outcome_unknown(&format!("the demotion of {}", name_brokers(ids)), &error)
             }
             _ => error,
         })
     }
 
-    /// Ends the demotion of a broker, without waiting for its leaderships to return. It works
-    /// under any leader. One that supports demotions also accepts an id that is not registered.
-    pub async fn promote(&self, broker: i32) -> Result<Promotion> {
+    /// Ends demotions in one request, without waiting for the leaderships to return. It works under
+    /// any leader. One without demotions refuses each id that is not registered, and takes the others.
+    pub async fn promote(&self, ids: &BTreeSet<i32>) -> Result<BTreeMap<i32, Result<Promotion>>> {
         let mut watch = Watch::new(self);
         // The result as of the first attempt that has sent the change.
         let mut first = None;
@@ -185,9 +223,12 @@ impl Admin {
                 Ok(quorum) => quorum,
                 Err(error) => break error,
             };
-            let error = match self.try_promote(&quorum.description, broker, &mut first).await {
+            let error = match self.try_promote(&quorum.description, ids, &mut first).await {
                 Ok(mut done) => {
-                    done.warnings.extend(self.check_voters(&quorum).await);
+                    let warnings = self.check_voters(&quorum).await;
+                    for promotion in done.values_mut().flatten() {
+                        promotion.warnings.extend_from_slice(&warnings);
+                    }
                     return Ok(done);
                 }
                 Err(error) => error,
@@ -198,7 +239,7 @@ impl Admin {
         };
         Err(match error.kind() {
             ErrorKind::Unreachable | ErrorKind::NoLeader if first.is_some() => {
-                outcome_unknown(&format!("the promotion of broker {broker}"), &error)
+                outcome_unknown(&format!("the promotion of {}", name_brokers(ids)), &error)
             }
             _ => error,
         })
@@ -216,71 +257,69 @@ impl Admin {
     async fn try_demote(
         &self,
         quorum: &QuorumDescription,
-        id: i32,
+        ids: &BTreeSet<i32>,
         attempts: &mut Attempts,
-    ) -> Result<Demotion> {
+    ) -> Result<BTreeMap<i32, Demotion>> {
         // One connection serves the check and the change, so no other leader can store it.
         let mut leader = self.open_leader(quorum, WRITE_TIMEOUT).await?;
         loop {
-            let broker = leader.describe(Some(id)).await?.brokers.pop();
-            let broker = broker.ok_or_else(|| not_registered(id))?;
-            let (was_demoted, leaderships_before) =
-                *attempts.before.get_or_insert((broker.is_demoted, broker.leaderships));
-            attempts.is_stored |= broker.is_demoted;
-            if !attempts.is_stored {
-                attempts.was_sent = true;
-                if !leader.set_demoted(id, true).await? {
-                    return Err(not_registered(id));
-                }
-                attempts.is_stored = true;
-                continue;
+            let (_, brokers) = leader.describe_some(ids).await?;
+            if let Some(id) = ids.iter().find(|id| !brokers.contains_key(id)) {
+                return Err(if ids.len() > 1 && !attempts.was_sent {
+                    ErrorKind::Rejected
+                        .error(format!("broker {id} is not registered; nothing was changed"))
+                        .next(LIST_BROKERS)
+                } else {
+                    not_registered(*id)
+                });
             }
-            return match (broker.is_demoted, broker.movable_leaderships) {
-                (true, 0) => Ok(Demotion {
-                    changed: !was_demoted,
-                    leaderships_before,
-                    leaderships: broker.leaderships,
-                    kept: broker.kept,
-                    critical: broker.critical,
-                    warnings: Vec::new(),
-                }),
-                (true, left) => Err(ErrorKind::TimedOut
-                    .error(format!("broker {id} is demoted; leaderships left to move: {left}"))
-                    .next("the controller keeps moving them; run this command again to wait")),
-                (false, _) => Err(ErrorKind::Rejected
-                    .error(format!("another client has promoted broker {id} in the meantime"))
-                    .next("run this command again if it should be demoted")),
-            };
+            for (&id, broker) in &brokers {
+                attempts.before.entry(id).or_insert((broker.is_demoted, broker.leaderships));
+            }
+            attempts.is_stored |= brokers.values().all(|broker| broker.is_demoted);
+            if attempts.is_stored {
+                return attempts.outcome(brokers);
+            }
+            attempts.was_sent = true;
+            if let Some(id) = leader.set_demoted(ids, true).await?.first() {
+                return Err(not_registered(*id));
+            }
+            attempts.is_stored = true;
         }
     }
 
     async fn try_promote(
         &self,
         quorum: &QuorumDescription,
-        id: i32,
-        first: &mut Option<Promotion>,
-    ) -> Result<Promotion> {
+        ids: &BTreeSet<i32>,
+        first: &mut Option<BTreeMap<i32, Promotion>>,
+    ) -> Result<BTreeMap<i32, Result<Promotion>>> {
         let mut leader = self.open_leader(quorum, WRITE_TIMEOUT).await?;
-        let mut now = Promotion { changed: None, auto_rebalance: None, warnings: Vec::new() };
         let program = outdated_program(&leader.connection);
-        if program.is_none() {
-            let view = leader.describe(Some(id)).await?;
-            now.changed = view.brokers.first().map(|broker| broker.is_demoted);
-            now.auto_rebalance = Some(view.auto_rebalance_enabled);
-            if view.brokers.is_empty() {
-                now.warnings.push(format!("broker {id} is not registered"));
+        let view = if program.is_none() { Some(leader.describe_some(ids).await?) } else { None };
+        let expected = |id: i32| {
+            let mut own = Promotion { changed: None, auto_rebalance: None, warnings: Vec::new() };
+            if let Some((auto_rebalance, brokers)) = &view {
+                own.changed = brokers.get(&id).map(|broker| broker.is_demoted);
+                own.auto_rebalance = Some(*auto_rebalance);
+                if own.changed.is_none() {
+                    own.warnings.push(format!("broker {id} is not registered"));
+                }
             }
-        }
-        let result = first.get_or_insert(now).clone();
-        match (leader.set_demoted(id, false).await?, program) {
-            (true, _) => Ok(result),
+            (id, own)
+        };
+        let results = first.get_or_insert_with(|| ids.iter().copied().map(expected).collect());
+        let refused = leader.set_demoted(ids, false).await?;
+        let outcome = |id: i32, result: Promotion| match (refused.contains(&id), program) {
+            (false, _) => Ok(result),
             // Quorate accepts the change for such an id only if it is demoted.
-            (false, None) => Ok(Promotion { changed: result.changed.or(Some(false)), ..result }),
-            (false, Some(program)) => Err(not_registered(id).next(format!(
+            (true, None) => Ok(Promotion { changed: result.changed.or(Some(false)), ..result }),
+            (true, Some(program)) => Err(not_registered(id).next(format!(
                 "leader {} runs {program}, which cannot promote it then; start the broker first",
                 leader.id
             ))),
-        }
+        };
+        Ok(results.iter().map(|(&id, result)| (id, outcome(id, result.clone()))).collect())
     }
 
     async fn open_leader(&self, quorum: &QuorumDescription, timeout: Duration) -> Result<Leader> {
@@ -351,33 +390,54 @@ impl Leader {
         }
     }
 
-    /// Returns false if the leader refuses the change because the broker is not registered.
-    async fn set_demoted(&mut self, broker: i32, is_demoted: bool) -> Result<bool> {
+    /// Returns whether the leader rebalances leaderships, and those of `ids` that are registered.
+    /// It takes one request, because each can cost the leader a pass over all partitions.
+    async fn describe_some(
+        &mut self,
+        ids: &BTreeSet<i32>,
+    ) -> Result<(bool, BTreeMap<i32, DescribedBroker>)> {
+        let only = ids.first().copied().filter(|_| ids.len() == 1);
+        let view = self.describe(only).await?;
+        let selected = view.brokers.into_iter().filter(|broker| ids.contains(&broker.broker_id));
+        let brokers = selected.map(|broker| (broker.broker_id, broker)).collect();
+        Ok((view.auto_rebalance_enabled, brokers))
+    }
+
+    /// Returns the brokers for which the leader refuses the change, because they are not registered.
+    async fn set_demoted(&mut self, ids: &BTreeSet<i32>, is_demoted: bool) -> Result<Vec<i32>> {
         let config = IncrementalAlterableConfig {
             name: DEMOTED_CONFIG.to_owned(),
             config_operation: if is_demoted { SET } else { DELETE },
             value: is_demoted.then(|| "true".to_owned()),
             ..Default::default()
         };
-        let resources = vec![IncrementalAlterConfigsResource {
+        let resources = ids.iter().map(|id| IncrementalAlterConfigsResource {
             resource_type: BROKER_RESOURCE,
-            resource_name: broker.to_string(),
-            configs: vec![config],
+            resource_name: id.to_string(),
+            configs: vec![config.clone()],
             ..Default::default()
-        }];
+        });
+        let resources = resources.collect();
         let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
-        let Some(result) = self.connection.send(&request).await?.responses.pop() else {
-            return Err(ErrorKind::Protocol.error(format!("leader {} sent no result", self.id)));
-        };
-        match ErrorCode(result.error_code) {
-            ErrorCode::NONE => Ok(true),
-            ErrorCode::BROKER_ID_NOT_REGISTERED => Ok(false),
-            error => {
-                let what = format!("the change of {DEMOTED_CONFIG} for broker {broker}");
-                let reason = result.error_message.unwrap_or_default();
-                Err(self.failure(&what, error, &reason, "ALTER and ALTER_CONFIGS"))
+        let responses = self.connection.send(&request).await?.responses;
+        let by_name = BTreeMap::from_iter(responses.iter().map(|own| (&own.resource_name, own)));
+        let mut refused = Vec::new();
+        for &broker in ids {
+            let Some(result) = by_name.get(&broker.to_string()) else {
+                let message = format!("leader {} sent no result for broker {broker}", self.id);
+                return Err(ErrorKind::Protocol.error(message));
+            };
+            match ErrorCode(result.error_code) {
+                ErrorCode::NONE => {}
+                ErrorCode::BROKER_ID_NOT_REGISTERED => refused.push(broker),
+                error => {
+                    let what = format!("the change of {DEMOTED_CONFIG} for broker {broker}");
+                    let reason = result.error_message.as_deref().unwrap_or_default();
+                    return Err(self.failure(&what, error, reason, "ALTER and ALTER_CONFIGS"));
+                }
             }
         }
+        Ok(refused)
     }
 
     fn failure(&self, what: &str, error: ErrorCode, reason: &str, permission: &str) -> Error {
@@ -433,9 +493,12 @@ async fn retry(watch: &mut Watch, error: Error) -> Result<()> {
 }
 
 fn not_registered(broker: i32) -> Error {
-    ErrorKind::Rejected
-        .error(format!("broker {broker} is not registered"))
-        .next("`quorate broker list` shows the brokers")
+    ErrorKind::Rejected.error(format!("broker {broker} is not registered")).next(LIST_BROKERS)
+}
+
+fn name_brokers(ids: &BTreeSet<i32>) -> String {
+    let noun = if ids.len() == 1 { "broker" } else { "brokers" };
+    format!("{noun} {}", join_ids(ids.iter().copied()))
 }
 
 fn outcome_unknown(what: &str, error: &Error) -> Error {

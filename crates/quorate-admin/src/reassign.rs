@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use quorate_core::NodeId;
 use quorate_core::message::{Changed, ErrorCode};
-use quorate_core::reassignment::{Step, plan};
+use quorate_core::reassignment::{MAX_TARGET, Step, plan};
 use quorate_core::wording::{join_ids, term};
 use quorate_rpc::alter_quorum::{request_out, response_in};
 
@@ -43,6 +43,11 @@ pub struct Cancellation {
 impl Admin {
     /// Plans a reassignment: additions first, the leader's removal last. Changes nothing.
     pub async fn plan_reassignment(&self, target: BTreeSet<i32>) -> Result<ReassignmentPlan> {
+        if target.len() > MAX_TARGET {
+            let message =
+                format!("the target has {} voters, but the limit is {MAX_TARGET}", target.len());
+            return Err(ErrorKind::Rejected.error(message).next("name fewer voters"));
+        }
         let mut watch = Watch::new(self);
         let quorum = watch.poll_confirmed().await?;
         quorum.check_reconfigurable()?;

@@ -11,7 +11,7 @@ use crate::ids::{Epoch, NodeId};
 
 /// The maximum number of voters in a reassignment's target set. It bounds the leader's work: each
 /// attempt to add a voter searches all observers for every voter that is still missing.
-pub(crate) const MAX_TARGET: usize = 64;
+pub const MAX_TARGET: usize = 64;
 
 /// The voter ids that a reassignment is to reach, as a Voters record stores them.
 ///

@@ -102,21 +102,12 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
         Command::List(flags) => list(&viewer(flags)?, flags.json, out),
         Command::CanStop(flags) => can_stop::run(&args.controllers, flags, out),
         Command::Drain(drain) => drain.run(&args.controllers, out),
-        Command::Undrain(change) => change.for_each(&admin(&change.flags)?, tasks::undrain, out),
-        Command::Demote(change) => {
-            let viewer = viewer(&change.flags)?;
-            change.check_list(&viewer.admin)?;
-            for &id in &change.ids {
-                demote(&viewer, id, change.flags.json, out)?;
-            }
-            if change.ids.len() > 1 {
-                note(
-                    "before you stop several brokers at once, pass them all to `quorate broker can-stop`",
-                );
-            }
-            Ok(())
+        Command::Undrain(Change { ids, flags }) => {
+            let admin = admin(flags)?;
+            ids.iter().try_for_each(|&id| tasks::undrain(&admin, id, flags.json, out))
         }
-        Command::Promote(change) => change.for_each(&admin(&change.flags)?, promote, out),
+        Command::Demote(change) => demote(&viewer(&change.flags)?, change, out),
+        Command::Promote(change) => promote(&admin(&change.flags)?, change, out),
         Command::Unregister(args) => unregister::run(&admin(&args.change.flags)?, args, out),
     }
 }
@@ -140,44 +131,36 @@ impl Viewer {
     }
 }
 
-impl Change {
-    /// Refuses a list with a mistyped id, before the first broker changes.
-    fn check_list(&self, admin: &Admin) -> Result<(), Failure> {
-        if self.ids.len() == 1 {
-            return Ok(());
-        }
-        let view = block_on(admin.brokers())?.view;
-        let is_complete = usize::try_from(view.broker_count) == Ok(view.brokers.len());
-        match self.ids.iter().find(|id| view.brokers.iter().all(|it| it.broker_id != **id)) {
-            Some(id) if is_complete => {
-                Err(Failure::new(format!("broker {id} is not registered; nothing was changed"))
-                    .next("`quorate broker list` shows the brokers"))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Changes one broker after the other, until one fails.
-    fn for_each(
-        &self,
-        admin: &Admin,
-        change: impl Fn(&Admin, i32, bool, &mut dyn Write) -> Result<(), Failure>,
-        out: &mut dyn Write,
-    ) -> Result<(), Failure> {
-        self.ids.iter().try_for_each(|&id| change(admin, id, self.flags.json, out))
-    }
-}
-
-fn demote(viewer: &Viewer, id: i32, is_json: bool, out: &mut dyn Write) -> Result<(), Failure> {
-    let Demotion {
-        changed, leaderships_before, leaderships, kept, mut critical, mut warnings, ..
-    } = block_on(viewer.admin.demote(id))?;
+fn demote(viewer: &Viewer, change: &Change, out: &mut dyn Write) -> Result<(), Failure> {
+    let ids = change.ids.iter().copied().collect();
+    let mut demotions = block_on(viewer.admin.demote(&ids))?;
     if viewer.brokers.are_given() {
         let mut view = block_on(viewer.admin.brokers())?.view;
-        warnings.extend(viewer.recount(&mut view));
-        let listed = view.brokers.into_iter().find(|broker| broker.broker_id == id);
-        critical = listed.map_or(critical, |broker| broker.critical);
+        let warning = viewer.recount(&mut view);
+        for (id, demotion) in &mut demotions {
+            demotion.warnings.extend(warning.clone());
+            if let Some(listed) = view.brokers.iter().find(|broker| broker.broker_id == *id) {
+                demotion.critical.clone_from(&listed.critical);
+            }
+        }
     }
+    for id in &change.ids {
+        report_demotion(*id, demotions[id].clone(), change.flags.json, out)?;
+    }
+    if ids.len() > 1 {
+        note("before you stop several brokers at once, pass them all to `quorate broker can-stop`");
+    }
+    Ok(())
+}
+
+fn report_demotion(
+    id: i32,
+    demotion: Demotion,
+    is_json: bool,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    let Demotion { changed, leaderships_before, leaderships, kept, critical, mut warnings, .. } =
+        demotion;
     warnings.extend(kept.iter().map(|kept| describe_kept(id, kept)));
     warn(&warnings);
     let moved = leaderships_before.saturating_sub(leaderships).max(0);
@@ -225,8 +208,27 @@ fn describe_kept(id: i32, KeptLeaderships { reason, partitions, .. }: &KeptLeade
     )
 }
 
-fn promote(admin: &Admin, id: i32, is_json: bool, out: &mut dyn Write) -> Result<(), Failure> {
-    let Promotion { changed, auto_rebalance, warnings, .. } = block_on(admin.promote(id))?;
+/// Reports every promotion before the refusals, because the leader has stored them all.
+fn promote(admin: &Admin, change: &Change, out: &mut dyn Write) -> Result<(), Failure> {
+    let results = block_on(admin.promote(&change.ids.iter().copied().collect()))?;
+    for id in &change.ids {
+        if let Ok(promotion) = &results[id] {
+            report_promotion(*id, promotion.clone(), change.flags.json, out)?;
+        }
+    }
+    let mut refusals = Vec::from_iter(results.into_values().filter_map(Result::err));
+    let Some(last) = refusals.pop() else { return Ok(()) };
+    refusals.iter().for_each(|refusal| note(&format!("warning: {}", refusal.message())));
+    Err(last.into())
+}
+
+fn report_promotion(
+    id: i32,
+    promotion: Promotion,
+    is_json: bool,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    let Promotion { changed, auto_rebalance, warnings, .. } = promotion;
     warn(&warnings);
     if is_json {
         let object = json!({

@@ -88,6 +88,21 @@ fn a_demotion_moves_what_can_move_and_a_promotion_returns_it() {
 }
 
 #[test]
+fn brokers_that_are_demoted_together_do_not_hand_leaderships_to_each_other() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, _brokers) = one_voter(&dir, "");
+    let reported = |line, field: &str| {
+        let printed = success(&broker(&cluster, line));
+        let objects = printed.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        Value::from_iter(objects.map(|object| json!([object["brokerId"], object[field]])))
+    };
+    assert_eq!(reported("demote 12 11 --json", "movedLeaderships"), json!([[12, 0], [11, 0]]));
+    success(&broker(&cluster, "promote 12"));
+    let changed = reported("promote 11,99,12 --json", "changed");
+    assert_eq!(changed, json!([[11, true], [99, false], [12, false]]));
+}
+
+#[test]
 fn a_partition_at_its_minimum_isr_is_named_although_the_broker_leads_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let (cluster, _brokers) = one_voter(&dir, "min.insync.replicas=2");

@@ -32,6 +32,10 @@ fn three_voters_give_their_places_to_three_others() {
     done("add 5 --dry-run", &first);
     let all = addresses(&[&one, &nodes[0], &nodes[1], &nodes[2], &nodes[3]]);
 
+    let too_many = Vec::from_iter((1..=65).map(|id: i32| id.to_string())).join(",");
+    let said = refused(&format!("reassign --target {too_many} --dry-run"), &all);
+    assert!(said.contains("the target has 65 voters, but the limit is 64"), "{said}");
+
     let plan = done("reassign --target 4,5,6 --dry-run", &all);
     assert_eq!(
         plan,
