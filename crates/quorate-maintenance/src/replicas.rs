@@ -13,11 +13,13 @@ pub const MIGRATING_DIRECTORY: Uuid = Uuid::ZERO;
 pub const LOST: Uuid = Uuid(2u128.to_be_bytes());
 
 /// Whether the controller has not been told in which directory a replica is.
+#[inline]
 pub fn is_unknown(directory: Uuid) -> bool {
     matches!(directory, MIGRATING_DIRECTORY | UNASSIGNED_DIRECTORY)
 }
 
 /// Whether a directory is online according to the directories of a broker's registration.
+#[inline]
 pub fn is_online(registered: &[Uuid], directory: Uuid) -> bool {
     directory != LOST
         && (is_unknown(directory) || registered.is_empty() || registered.contains(&directory))

@@ -255,7 +255,7 @@ impl Removals {
     }
 
     /// Whether the log can hold only a part of a removal.
-    pub(super) fn is_unfinished(&self) -> bool {
+    pub(crate) fn is_unfinished(&self) -> bool {
         self.by_broker.values().any(|removal| removal.has_begun)
     }
 

@@ -70,6 +70,11 @@ impl Census {
         *self = Census { counts: self.counts.take(), ..Census::default() };
     }
 
+    /// Whether a pass is in progress that no request waits for.
+    pub(crate) fn can_pause(&self) -> bool {
+        self.queued.is_empty() && self.pass.as_ref().is_some_and(|pass| pass.waiters.is_empty())
+    }
+
     pub(crate) fn deadline(&self, latest: &Metadata, is_monitored: bool) -> Option<Instant> {
         if self.pass.is_some() || !self.queued.is_empty() {
             return Some(Instant::default());

@@ -256,7 +256,15 @@ impl Controller {
     }
 
     fn census_deadline(&self) -> Option<Instant> {
-        self.state.health.census.deadline(self.image.latest(), self.follows_replicas())
+        let census = &self.state.health.census;
+        // Producers wait for a removal, which would outdate the counts anyway.
+        if let Role::Active(active) = &self.state.role
+            && census.can_pause()
+            && active.brokers.removals().is_unfinished()
+        {
+            return None;
+        }
+        census.deadline(self.image.latest(), self.follows_replicas())
     }
 
     fn observe_incidents(&mut self, now: Instant) {
