@@ -396,7 +396,7 @@ impl Leader {
         &mut self,
         ids: &BTreeSet<i32>,
     ) -> Result<(bool, BTreeMap<i32, DescribedBroker>)> {
-        let only = ids.first().copied().filter(|_| ids.len() == 1);
+        let only = if ids.len() == 1 { ids.first().copied() } else { None };
         let view = self.describe(only).await?;
         let selected = view.brokers.into_iter().filter(|broker| ids.contains(&broker.broker_id));
         let brokers = selected.map(|broker| (broker.broker_id, broker)).collect();

@@ -52,7 +52,8 @@ impl Brokers {
         replicas: Option<usize>,
         ranking: Ranking<'_>,
     ) -> Result<Option<BrokerHeartbeatResponse>, ApiError> {
-        let (request, arrival) = (responder.request(), responder.arrival());
+        let request = responder.request();
+        let arrival = responder.arrival();
         let (id, epoch) = (request.broker_id, request.broker_epoch);
         let applied = request.current_metadata_offset;
         self.check_epoch(turn.latest(), id, epoch)?;

@@ -58,7 +58,8 @@ impl StandardAuthorizer {
         let acls = if is_super_user { None } else { lock(&self.acls).clone() };
         let api_name = api.name();
         let api = api.authorized_as();
-        let (context, deciding) = (context.clone(), RefCell::default());
+        let context = context.clone();
+        let deciding = RefCell::default();
         Client { api, api_name, context, principal, is_super_user, acls, deciding }
     }
 

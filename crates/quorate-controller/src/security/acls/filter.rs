@@ -59,7 +59,7 @@ impl<'a> Filter<'a> {
 
     /// The principal, if no resource name narrows the search.
     pub(super) fn principal_without_name(self) -> Option<&'a str> {
-        self.principal.filter(|_| self.name.is_none())
+        if self.name.is_none() { self.principal } else { None }
     }
 
     /// Lists the ACLs that match the resource name, grouped by pattern.

@@ -43,11 +43,11 @@ fn send_heartbeats(cluster: &mut Cluster, ids: &[i32], set: fn(&mut BrokerHeartb
 
 #[test]
 fn brokers_that_leave_together_get_one_round_each() {
-    let wishes: [fn(&mut BrokerHeartbeatRequest); 2] =
+    let departures: [fn(&mut BrokerHeartbeatRequest); 2] =
         [|request| request.want_shut_down = true, |request| request.want_fence = true];
-    for wish in wishes {
+    for departure in departures {
         let mut cluster = cluster_of(|index| partition(&[1 + index % 3, 4], &[1 + index % 3, 4]));
-        send_heartbeats(&mut cluster, &[1, 2, 3], wish);
+        send_heartbeats(&mut cluster, &[1, 2, 3], departure);
         assert_eq!(changes_per_round(&mut cluster), [4, 4, 4]);
         assert_eq!(cluster.latest().leader_count(4), 12);
     }
